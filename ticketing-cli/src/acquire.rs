@@ -78,8 +78,8 @@ Assign the output first: `eval \"$(...)\"` succeeds if `ticketing` fails to star
 
 Exit codes:
   0      the lock was acquired and its token printed
-  64     invalid arguments or environment, the servers belong to more than one
-         service, or waiting used up too much of the lease (base protocol, with
+  64     invalid arguments or environment, one of several servers is
+         standalone, or waiting used up too much of the lease (base protocol, with
          --lease less than --wait plus --budget)
   69     no server was reachable or granting locks before the deadline; the
          lock may be free or held

@@ -23,8 +23,7 @@ use nix::time::ClockId;
 use signal_hook::consts::{SIGINT, SIGTERM};
 use ticketing_program::{Escaped, output};
 use ticketing_proto::key::Key;
-use ticketing_proto::wire::extended::Features;
-use ticketing_tokio::now;
+use ticketing_tokio::{WrongService, now};
 
 use self::args::BenchArgs;
 use self::checker::Evidence;
@@ -36,7 +35,6 @@ use self::report::{Report, RunInfo};
 use self::stats::Second;
 use crate::connection::{Connection, Failed};
 use crate::destination::Destination;
-use crate::destination::fallback::warn_of_unused_secret;
 use crate::exit::{self, Failure, say};
 use crate::streams::create_output;
 use crate::tls;
@@ -59,8 +57,8 @@ pub(crate) fn bench(args: &BenchArgs) -> Result<u8, Failure> {
         Failure::new(exit::SYSTEM, format_args!("cannot start connection threads: {error}"))
     })?;
     let connections = connect(&dialer, &addresses, plan.connections)?;
-    if expects_secret && connections.iter().any(|(_, it)| it.offer.contains(Features::NO_SECRET)) {
-        warn_of_unused_secret();
+    for (_, connection) in &connections {
+        WrongService::check(connection.offer, addresses.len(), expects_secret).map_err(Failure::usage)?;
     }
     let interrupted = Arc::new(AtomicUsize::new(0));
     for signal in [SIGINT, SIGTERM] {

@@ -6,6 +6,7 @@ pub(crate) mod file;
 use std::path::{PathBuf, absolute};
 use std::{env, fmt};
 
+use ticketing_program::input::remove_repeats;
 use ticketing_program::{Escaped, SECRET, SecretSource, SecretVariables, secret_source};
 use ticketing_proto::limits::DEFAULT_PORT;
 use ticketing_tokio::Secret;
@@ -25,7 +26,7 @@ pub(crate) struct Destination {
     /// The secret's file, to read it again after a rotation.
     pub(crate) secret_path: Option<PathBuf>,
     pub(crate) tls: TlsArgs,
-    /// Whether to warn if the server asks for no secret, because it is only the default and a secret is set.
+    /// Whether to refuse a server that asks for no secret, because it is only the default and a secret is set.
     pub(crate) expects_secret: bool,
 }
 
@@ -40,13 +41,13 @@ pub(crate) enum Origin {
 
 impl Destination {
     /// Reads the secret and, if no flag or variable names a server, the client configuration file. Calls `warn`
-    /// if other users can read the secret file. Always prints a warning if the default server is probably wrong.
+    /// if other users can read the secret file. Fails if the default server is probably wrong.
     pub(crate) fn resolve(
         args: &ClientArgs,
         warn: impl FnOnce(fmt::Arguments<'_>),
     ) -> Result<(Self, Origin), Failure> {
         let file = if args.servers.is_empty() { ClientFile::find()? } else { None };
-        let (addresses, origin) = match &file {
+        let (mut addresses, origin) = match &file {
             Some(file) => (file.servers.clone(), Origin::File(file.path.clone())),
             None if args.servers.is_empty() => (vec![format!("127.0.0.1:{DEFAULT_PORT}")], Origin::Default),
             None => {
@@ -56,6 +57,10 @@ impl Destination {
                 (named.collect(), if is_variable { Origin::Variable } else { Origin::Flag })
             }
         };
+        remove_repeats(&mut addresses);
+        if origin == Origin::Default {
+            fallback::check_default_server()?;
+        }
         let file = file.unwrap_or_default();
         let source = secret_source(
             args.secret_file.as_deref(),
@@ -72,9 +77,6 @@ impl Destination {
         };
         let mut tls = file.tls_overridden_by(&args.tls);
         tls.tls_ca = tls.tls_ca.map(|file| absolute(&file).unwrap_or(file));
-        if origin == Origin::Default {
-            fallback::warn_of_other_configuration();
-        }
         let expects_secret = origin == Origin::Default && !secret.is_empty();
         Ok((Self { addresses, secret, secret_path, tls, expects_secret }, origin))
     }

@@ -5,7 +5,6 @@ pub(crate) mod args;
 mod blocker;
 pub(crate) mod client;
 mod longest;
-mod one_service;
 mod outage;
 pub(crate) mod plan;
 mod progress;

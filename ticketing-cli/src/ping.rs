@@ -8,6 +8,7 @@
 use std::time::{Duration, Instant};
 
 use ticketing_program::{Escaped, output};
+use ticketing_proto::client::WrongService;
 use ticketing_proto::key::Key;
 use ticketing_proto::tls::ClientTls;
 use ticketing_proto::wire::auth::Secret;
@@ -15,7 +16,6 @@ use ticketing_proto::wire::extended::Features;
 
 use crate::connection::transport::{CLOSED, NO_RESPONSE, REFUSED, StepTimeout};
 use crate::connection::{Connection, Failed, NOT_FORWARDED, Step, current_secret, first_responsive, resolve};
-use crate::destination::fallback::warn_of_unused_secret;
 use crate::destination::{Destination, Origin};
 use crate::exit::{Failure, WRONG_SECRET, say};
 use crate::options::flags::PingArgs;
@@ -45,14 +45,14 @@ pub(crate) fn ping(args: &PingArgs) -> Result<u8, Failure> {
     let mut responsive = Vec::new();
     let mut code = 0;
     let mut has_granted = false;
+    let entries = addresses.len();
+    let mut fit = Ok(());
     for address in addresses {
         let key = random_key(prefix)?;
         let secret = current_secret(&secret, secret_path.as_deref());
         match ping_one(&address, tls.as_ref(), &secret, &key, args) {
             Ok(Pong { laps, leader, offer }) => {
-                if expects_secret && offer.contains(Features::NO_SECRET) {
-                    warn_of_unused_secret();
-                }
+                fit = fit.and(WrongService::check(offer, entries, expects_secret));
                 let mut parts: Vec<String> = laps
                     .iter()
                     .map(|(step, time)| format!("{step} {:.3} ms", time.as_secs_f64() * 1000.0))
@@ -80,14 +80,13 @@ pub(crate) fn ping(args: &PingArgs) -> Result<u8, Failure> {
         addresses: responsive,
         tls,
         secret: current_secret(&secret, secret_path.as_deref()),
-        base_protocol: false,
         key: random_key(prefix)?,
-        greeting_timeout: args.timeout,
         timeout: args.timeout,
     };
     if let Some(warning) = services::uncompared_warning(&check.run()?).filter(|_| has_several) {
         say(format_args!("{warning}"));
     }
+    fit.map_err(Failure::usage)?;
     if code == 0 && !has_granted {
         say(format_args!(
             "none of these servers is the leader; add the leader's address to --server, or pass --forward"

@@ -1,4 +1,4 @@
-//! Checks that several addresses belong to one service (`XN-6`).
+//! Checks for `ping` that several addresses belong to one service (`XN-6`).
 //!
 //! Every address is asked for the same random key, and no grant is released until all have responded. One service
 //! grants the key once, however many addresses it has. A follower forwards the request to its leader.
@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use ticketing_program::Escaped;
 use ticketing_program::start_thread;
-use ticketing_proto::key::{Key, MAX_KEY_LEN};
+use ticketing_proto::key::Key;
 use ticketing_proto::limits::{Lease, MAX_LEASE};
 use ticketing_proto::tls::ClientTls;
 use ticketing_proto::wire::auth::Secret;
@@ -23,8 +23,8 @@ use crate::exit::Failure;
 use crate::probe::request;
 use crate::probe::response::Response;
 
-/// A timeout for a server's challenge that keeps the delay from a dead address below a second.
-pub(crate) const QUICK_TIMEOUT: Duration = Duration::from_millis(700);
+/// The time for a release, and for the other IP addresses of a name once one has responded.
+const QUICK_TIMEOUT: Duration = Duration::from_millis(700);
 /// Time is counted in steps, so that a pause of this process counts as one step at most.
 const STEP: Duration = Duration::from_millis(50);
 /// The time by which the lease of the random key exceeds the wait for responses.
@@ -35,12 +35,9 @@ pub(crate) struct Check {
     pub(crate) addresses: Vec<String>,
     pub(crate) tls: Option<ClientTls>,
     pub(crate) secret: Secret,
-    pub(crate) base_protocol: bool,
     /// A random key that the secret covers.
     pub(crate) key: Key,
-    /// The time for one challenge from each address. A name's other IP addresses get [`QUICK_TIMEOUT`].
-    pub(crate) greeting_timeout: Duration,
-    /// The time for the responses of the servers that have sent a challenge.
+    /// The time for a response from each address.
     pub(crate) timeout: Duration,
 }
 
@@ -155,13 +152,8 @@ impl Check {
         let mut pending = 0_usize;
         let mut waited = Duration::ZERO;
         loop {
-            let timeout = if pending > 0 {
-                self.timeout
-            } else if has_greeted.contains(&false) {
-                self.greeting_timeout.min(self.timeout)
-            } else {
-                QUICK_TIMEOUT.min(self.timeout)
-            };
+            let is_awaited = pending > 0 || has_greeted.contains(&false);
+            let timeout = if is_awaited { self.timeout } else { QUICK_TIMEOUT.min(self.timeout) };
             let step = STEP.min(timeout.saturating_sub(waited));
             let start = now();
             let progress = receiver.recv_timeout(step);
@@ -212,9 +204,7 @@ impl Check {
 
     fn connect(&self, address: &str, socket: SocketAddr) -> Option<Connection> {
         let mut wire = Connection::open(address, socket, self.tls.as_ref(), self.timeout).ok()?;
-        let wanted = if self.base_protocol { Features::NONE } else { Features::FORWARDED };
-        wire.negotiate(&self.secret, wanted, self.timeout).ok()?;
-        wire.offers_extension &= !self.base_protocol;
+        wire.negotiate(&self.secret, Features::FORWARDED, self.timeout).ok()?;
         Some(wire)
     }
 
@@ -255,11 +245,4 @@ pub(crate) fn random_key(prefix: &str) -> Result<Key, Failure> {
         .map_err(|error| Failure::internal(format_args!("cannot get random bytes from the OS: {error}")))?;
     Key::new(format!("{prefix}ticketing-ping-{random:016x}").as_bytes())
         .map_err(|error| Failure::usage(format_args!("--key-prefix makes an invalid key: {error}")))
-}
-
-/// Returns a random key that starts with as much of `key` as fits, so that the same credentials cover it.
-pub(crate) fn random_key_after(key: &str) -> Result<Key, Failure> {
-    let room = MAX_KEY_LEN - random_key("")?.as_str().len();
-    let end = (0..=room).rev().find(|&end| key.is_char_boundary(end)).expect("0 is a boundary");
-    random_key(&key[..end])
 }

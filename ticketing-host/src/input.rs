@@ -6,7 +6,7 @@ mod file;
 mod lookalike;
 mod secret;
 
-pub use address::{check_address, parse_server_address};
+pub use address::{check_address, parse_server_address, remove_repeats};
 pub use duration::parse_duration;
 pub use file::{MAX_CONFIG_FILE, MAX_SECRET_FILE, read_file, read_pem, read_text, read_text_from};
 pub use lookalike::with_lookalike_hint;

@@ -1,46 +1,42 @@
-//! Warns when a command uses the default server despite signs of another configuration.
-//!
-//! A lock on the wrong server excludes no one, so `--quiet` does not suppress these warnings.
+//! Refuses the default server at any sign of another configuration, because a lock on the wrong server excludes no one.
 
 use std::env;
 use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::sync::Once;
 
-use ticketing_program::Escaped;
+use ticketing_program::{Escaped, KnownVariables};
 use ticketing_proto::address::host_of;
 use ticketing_proto::limits::DEFAULT_PORT;
 
 use super::SERVERS_VARIABLE;
 use super::file::{self, SYSTEM_DIRECTORY, user_directory};
-use crate::exit::say;
+use crate::exit::Failure;
 
+const ADMIN_VARIABLE: &str = "TICKETING_ADMIN_SERVERS";
 /// The variables that name a service's addresses for the HTTP API, the admin API and the lock protocol.
-const VARIABLES: [&str; 3] = ["TICKETING_URL", "TICKETING_ADMIN_SERVERS", SERVERS_VARIABLE];
+const VARIABLES: [&str; 3] = ["TICKETING_URL", ADMIN_VARIABLE, SERVERS_VARIABLE];
 /// The client files of `cluster init`, also where a copy of their whole directory puts them.
 const FILES: [&str; 4] = [file::NAME, "client.env", "env", "client/client.toml"];
 
-/// Warns if a variable or file suggests that the default lock server is the wrong one.
-pub(super) fn warn_of_other_configuration() {
-    if let Some(sign) = find_sign() {
-        warn(&sign);
-    }
+/// Fails if a variable or file suggests that the default lock server is the wrong one.
+pub(super) fn check_default_server() -> Result<(), Failure> {
+    let Some(sign) = find_sign() else { return Ok(()) };
+    Err(Failure::usage(format_args!(
+        "refusing the default server 127.0.0.1:{DEFAULT_PORT}, because {sign}; set --server or {SERVERS_VARIABLE} to \
+         the servers that you mean"
+    )))
 }
 
-/// Warns that the default lock server asks for no secret, although one is set.
-pub(crate) fn warn_of_unused_secret() {
-    warn("a secret is set that this server does not ask for");
-}
-
-/// Warns if a variable or file suggests that the admin API at the default `address` is the wrong one.
-pub(crate) fn warn_of_other_admin_api(address: &str) {
-    let is_local = env::var(SERVERS_VARIABLE).is_ok_and(|servers| is_on_this_host(&servers));
-    if let Some(sign) = find_sign().filter(|_| !is_local) {
-        say(format_args!(
-            "warning: using the default admin address {address}, although {sign}; set --admin or \
-             TICKETING_ADMIN_SERVERS to the address that you mean"
-        ));
+/// Fails if a variable or file suggests that the admin API at the default `address` is the wrong one.
+pub(crate) fn check_default_admin_api(address: &str) -> Result<(), Failure> {
+    if env::var(SERVERS_VARIABLE).is_ok_and(|servers| is_on_this_host(&servers)) {
+        return Ok(());
     }
+    let Some(sign) = find_sign() else { return Ok(()) };
+    Err(Failure::usage(format_args!(
+        "refusing the default admin address {address}, because {sign}; set --admin or {ADMIN_VARIABLE} to the \
+         address that you mean"
+    )))
 }
 
 /// Returns whether `address` is one loopback address, with or without a port.
@@ -50,20 +46,14 @@ fn is_on_this_host(address: &str) -> bool {
     ip.is_ok_and(|ip| ip.is_loopback()) || is_localhost && !address.contains(',')
 }
 
-fn warn(sign: &str) {
-    static WARNING: Once = Once::new();
-    WARNING.call_once(|| {
-        say(format_args!(
-            "warning: using the default server 127.0.0.1:{DEFAULT_PORT}, although {sign}; set --server or \
-             {SERVERS_VARIABLE} to the servers that you mean"
-        ));
-    });
-}
-
 fn find_sign() -> Option<String> {
     let is_set = |name: &&str| env::var_os(name).is_some_and(|value| !value.is_empty());
     if let Some(name) = VARIABLES.into_iter().find(is_set) {
         return Some(format!("{name} is set"));
+    }
+    if let Some(name) = KnownVariables::find_misspelling(&[ADMIN_VARIABLE, SERVERS_VARIABLE], env::vars_os())
+    {
+        return Some(format!("{} is set", Escaped(&name.to_string_lossy())));
     }
     let mut paths = directories().into_iter().flat_map(|directory| FILES.map(|name| directory.join(name)));
     let path = paths.find(|path| path.symlink_metadata().is_ok())?;

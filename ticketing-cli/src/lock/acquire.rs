@@ -7,6 +7,7 @@ use ticketing_program::Escaped;
 use ticketing_tokio::{AcquireError, Blocker, now};
 use tokio::time::timeout;
 
+use super::blocker;
 use super::client::{Client, Held, NotAcquired};
 use super::longest::Longest;
 use super::plan::{Plan, seconds};
@@ -14,7 +15,6 @@ use super::progress::{Progress, ProgressMode};
 use super::report::{JobResult, ReportFields};
 use super::request::Request;
 use super::signals::{Signal, Signals};
-use super::{blocker, one_service};
 use crate::exit::{self, say};
 
 /// How long an interrupted wait allows for closing the client, which releases a grant that was in flight.
@@ -117,9 +117,10 @@ impl Acquisition<'_> {
         };
         let progress = Progress::new(self.request.key(), self.plan.wait, wanted);
         let cause = async || Some(blocker::summary(&client.blocker(self.request).await?, self.request));
+        let warn = |text: &str| progress.interrupt(text);
         let mut longest = Longest::default();
         let outcome = tokio::select! {
-            outcome = one_service::acquire(client, self.request, self.plan.budget, &progress) => Ok(outcome),
+            outcome = client.acquire(self.request, &warn) => Ok(outcome),
             signal = signals.next_terminating() => Err(signal),
             () = progress.show(|| client.is_ready(), cause) => unreachable!("`show` never returns"),
             () = longest.track(client, self.request), if fields.wants_blocker => unreachable!("`track` never returns"),

@@ -3,6 +3,7 @@
 use std::cell::Cell;
 use std::convert::Infallible;
 use std::fmt;
+use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,10 +12,9 @@ use ticketing_program::input::reread_secret;
 use ticketing_proto::checkpoint::Report;
 use ticketing_proto::client::Unreached;
 use ticketing_proto::tls::ClientTls;
-use ticketing_proto::wire::extended::Features;
 use ticketing_tokio::{
     AcquireError, Blocker, CallError, Instant, KeyState, Loss, ReleaseError, Released, RequestId, Ticket,
-    Token, now,
+    Token, WrongService, now,
 };
 use tokio::time::sleep;
 
@@ -24,7 +24,6 @@ use super::plan::{Plan, kill_ahead, seconds};
 use super::request::Request;
 use super::unusable::{Unusable, are_all_certificates_rejected};
 use crate::destination::Destination;
-use crate::destination::fallback::warn_of_unused_secret;
 use crate::exit::{self, Failure};
 use crate::{tls, wrong_port};
 
@@ -32,7 +31,7 @@ use crate::{tls, wrong_port};
 const ELECTION_LIMIT: Duration = Duration::from_secs(30);
 
 /// The interval for polling connection failures.
-pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The error message for servers that respond but grant no locks.
 const NOT_SERVING: &str = "no server is granting locks: a restarted server may be waiting for leases to expire, the cluster \
@@ -44,10 +43,9 @@ const FULL: &str = "the leader has reached --max-connections or is short of memo
 
 /// A lock client, with the context that its error messages need.
 pub(crate) struct Client {
-    pub(super) inner: ticketing_tokio::Client,
-    pub(super) destination: Destination,
-    pub(super) tls: Option<ClientTls>,
-    pub(super) base_protocol: bool,
+    inner: ticketing_tokio::Client,
+    addresses: Vec<String>,
+    tls: Option<ClientTls>,
     has_secret: bool,
     secret_advice: String,
     was_extended: Cell<bool>,
@@ -110,6 +108,7 @@ impl Client {
         let builder = ticketing_tokio::ClientBuilder::new()
             .addresses(addresses)
             .secret(secret)
+            .expect_secret(expects_secret)
             .base_protocol(base_protocol);
         let builder = match tls.clone() {
             Some(tls) => builder.tls(tls),
@@ -120,14 +119,10 @@ impl Client {
             None => builder,
         };
         let inner = builder.build().map_err(Failure::usage)?;
-        if expects_secret {
-            tokio::spawn(check_that_secret_is_used(inner.clone()));
-        }
         Ok(Self {
             inner,
-            destination: destination.clone(),
+            addresses: destination.addresses.clone(),
             tls,
-            base_protocol,
             has_secret,
             secret_advice,
             was_extended: Cell::new(false),
@@ -139,14 +134,21 @@ impl Client {
     pub(crate) async fn acquire(&self, request: &Request, warn: &impl Fn(&str)) -> Result<Held, NotAcquired> {
         let redirects = || self.inner.stats().redirects;
         let mut timer = OutageTimer::new(now(), redirects());
-        tokio::select! {
+        let held = tokio::select! {
             biased;
             outcome = self.acquire_or_fall_back(request) => {
                 outcome.map_err(|error| self.describe_failure(error, request, &timer))
             }
             never = self.report_outages(&mut timer, redirects, warn), if request.may_wait() => match never {},
             why = self.all_certificates_rejected(warn) => Err(NotAcquired::Other(Failure::new(exit::AUTH, why))),
+        }?;
+        // A server without the extension does not say that it is standalone, but a cluster node names its leader before
+        // it grants a lock (`XN-6`).
+        if self.addresses.len() > 1 && !self.inner.has_leader_hint() {
+            held.release(pending::<()>()).await;
+            return Err(NotAcquired::Other(self.wrong_service(WrongService::Standalone)));
         }
+        Ok(held)
     }
 
     async fn acquire_or_fall_back(&self, request: &Request) -> Result<Held, AcquireError> {
@@ -232,6 +234,7 @@ impl Client {
 
     fn failed_query(&self, error: CallError) -> Failure {
         match error {
+            CallError::WrongService(error) => self.wrong_service(error),
             CallError::Unsupported => unsupported_sharing("`ticketing who`"),
             CallError::Busy => {
                 Failure::new(exit::NOT_ACQUIRED, "the server has too many watchers; retry later")
@@ -244,6 +247,15 @@ impl Client {
                 None => Failure::new(exit::NO_SERVER, self.outage()),
             },
             _ => Failure::internal(error),
+        }
+    }
+
+    fn wrong_service(&self, error: WrongService) -> Failure {
+        match error {
+            WrongService::Standalone => {
+                Failure::usage(format_args!("{}: {error}", Escaped(&self.addresses.join(","))))
+            }
+            _ => Failure::usage(error),
         }
     }
 
@@ -336,6 +348,7 @@ impl Client {
         let releasing = self.inner.release(key, token).map_err(Failure::usage)?;
         releasing.await.map_err(|error| match error {
             ReleaseError::Unconfirmed => self.unconfirmed(error, "released"),
+            ReleaseError::WrongService(error) => self.wrong_service(error),
             ReleaseError::Forbidden => Failure::new(exit::AUTH, error),
             _ => Failure::internal(error),
         })
@@ -352,6 +365,7 @@ impl Client {
         match self.inner.renew(key, token, request_id, lease).map_err(Failure::usage)?.await {
             Ok(valid_until) => Ok(Some(valid_until)),
             Err(CallError::NotHeld) => Ok(None),
+            Err(CallError::WrongService(error)) => Err(self.wrong_service(error)),
             Err(CallError::Unsupported) => Err(unsupported("renewal")),
             Err(error @ CallError::Busy) => Err(Failure::new(exit::NOT_ACQUIRED, error)),
             Err(error @ CallError::StorageFailed) => Err(Failure::new(exit::STORAGE_FAILED, error)),
@@ -403,7 +417,7 @@ impl Client {
             }
         }
         if self.inner.stats().sessions == 0
-            && let Some(mistake) = wrong_port::explain(&self.destination.addresses, self.tls.as_ref())
+            && let Some(mistake) = wrong_port::explain(&self.addresses, self.tls.as_ref())
         {
             return mistake;
         }
@@ -451,6 +465,7 @@ impl Client {
                     format_args!("{error}{}", self.secret_advice),
                 ));
             }
+            AcquireError::WrongService(error) => return NotAcquired::Other(self.wrong_service(error)),
             AcquireError::StorageFailed => exit::STORAGE_FAILED,
             AcquireError::Forbidden => exit::AUTH,
             AcquireError::Unsupported => {
@@ -474,13 +489,6 @@ impl Client {
             _ => exit::INTERNAL,
         };
         NotAcquired::Other(Failure::new(code, error))
-    }
-}
-
-/// Warns if the server asks for no secret. Its challenge shows that before any request completes.
-async fn check_that_secret_is_used(client: ticketing_tokio::Client) {
-    if client.wait_ready().await.is_ok() && client.was_offered(Features::NO_SECRET) {
-        warn_of_unused_secret();
     }
 }
 

@@ -72,13 +72,9 @@ impl<'a> Progress<'a> {
 
     /// Clears the status line and prints a message.
     pub(crate) fn interrupt(&self, text: &str) {
-        if self.mode != ProgressMode::Nothing {
-            self.insist(text);
+        if self.mode == ProgressMode::Nothing {
+            return;
         }
-    }
-
-    /// Like [`interrupt`](Self::interrupt), even with `--quiet`.
-    pub(crate) fn insist(&self, text: &str) {
         if self.shows_status_line() {
             write(CLEAR);
         }

@@ -1,4 +1,4 @@
-//! Detects servers with persistent connection errors: a rejected secret, a TLS error or a protocol violation.
+//! Detects servers with persistent connection errors, such as a rejected secret or a TLS error.
 
 use std::fmt;
 
@@ -27,7 +27,7 @@ impl Unusable {
             let all = failures
                 .iter()
                 .filter(|(other, _)| other == address)
-                .all(|(_, failure)| is_persistent(*failure));
+                .all(|(_, failure)| failure.is_some_and(Failure::is_persistent));
             if let (Some(failure), true) =
                 (*failure, all && found.iter().all(|known| known.address != *address))
             {
@@ -67,10 +67,6 @@ impl fmt::Display for Unusable {
 pub(crate) fn are_all_certificates_rejected(failures: &Failures) -> bool {
     let is_refused = |failure| matches!(failure, Some(Failure::Tls(error)) if error.is_about_certificate());
     failures.iter().all(|&(_, failure)| is_refused(failure))
-}
-
-const fn is_persistent(failure: Option<Failure>) -> bool {
-    matches!(failure, Some(Failure::Auth | Failure::Tls(_) | Failure::Protocol(_)))
 }
 
 #[cfg(test)]

@@ -25,7 +25,7 @@ use tokio::runtime::{Builder, Runtime};
 use tokio::time::{sleep, timeout};
 
 use crate::destination::SERVERS_VARIABLE;
-use crate::destination::fallback::warn_of_other_admin_api;
+use crate::destination::fallback::check_default_admin_api;
 use crate::destination::file::ClientFile;
 use crate::exit::{AUTH, Failure, NO_SERVER, NOT_ACQUIRED, UNKNOWN, UNSUPPORTED};
 use crate::operate::args::EndpointArgs;
@@ -59,7 +59,7 @@ impl AdminClient {
         let args = &with_client_file(args)?;
         let (None, Some(List(addresses))) = (&args.admin, &args.admin_servers) else {
             if args.admin.is_none() {
-                warn_of_other_admin_api(DEFAULT_ADDRESS);
+                check_default_admin_api(DEFAULT_ADDRESS)?;
             }
             return Self::at(args.admin.as_deref().unwrap_or(DEFAULT_ADDRESS), args);
         };

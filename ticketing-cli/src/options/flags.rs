@@ -98,6 +98,7 @@ fn serve_about() -> String {
 ///
 /// If a hostname has several addresses, the first one that responds is timed. Finally, all addresses are asked
 /// for one random key. The ping fails if several grant it, because they then belong to different services.
+/// Like every client, it also refuses a standalone server in a list of several entries.
 #[derive(Args, Debug)]
 #[command(after_long_help = PING_EXIT_CODES)]
 pub(crate) struct PingArgs {
@@ -129,8 +130,8 @@ pub(crate) struct PingArgs {
 const PING_EXIT_CODES: &str = "\
 Exit codes (for the first server that failed):
   0   success
-  64  invalid arguments or environment, or the addresses belong to more than
-      one service
+  64  invalid arguments or environment, or the addresses are neither one
+      server nor the nodes of one cluster
   69  cannot resolve the name, connect, or complete the TLS handshake
   71  cannot write the output
   74  the server cannot write its state

@@ -184,8 +184,8 @@ TICKETING_SECRET and TICKETING_SECRET_FILE are removed. Give a nested
 Exit codes:
   The command's exit code, or 128+n if signal n ended the command or the wait.
   0    also if a job's number is already done
-  64   invalid arguments or environment, the servers belong to more than one
-       service, or waiting used up too much of the lease (base protocol, with
+  64   invalid arguments or environment, one of several servers is
+       standalone, or waiting used up too much of the lease (base protocol, with
        --lease less than --wait plus --budget)
   69   no server was reachable or granting locks before the deadline; the lock
        may be free or held

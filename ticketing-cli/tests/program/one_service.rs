@@ -5,14 +5,12 @@ use std::net::TcpListener;
 use std::process::Output;
 use std::thread;
 
-use serde_json::Value;
-
 use crate::cluster::Cluster;
 use crate::input::assert_exit;
 use crate::support::{Evidence, Server, stderr, stdout, ticketing};
 
-const REFUSAL: &str = "belong to more than one service";
-const COMMANDS: [&str; 3] = ["ping", "run job -- echo started", "acquire other"];
+const STANDALONE: &str = "list one entry";
+const COMPARED: &str = "belong to more than one service";
 
 fn output(addresses: &[String], line: &str) -> Output {
     let mut words = line.split(' ');
@@ -24,22 +22,21 @@ fn output(addresses: &[String], line: &str) -> Output {
 }
 
 #[track_caller]
-fn assert_refused(addresses: &[String], line: &str) {
+fn assert_refused(addresses: &[String], line: &str, refusal: &str) {
     let output = output(addresses, line);
-    assert_exit(&output, 64, REFUSAL);
-    assert!(stderr(&output).contains(&addresses.join(",")), "{output:?}");
+    assert_exit(&output, 64, refusal);
     assert!(line == "ping" || stdout(&output).is_empty(), "{output:?}");
 }
 
 #[test]
 fn two_standalone_servers_are_refused_and_keep_no_lock() {
-    // Like a released server, one without the extension does not say that it is standalone.
+    // A server without the extension does not say that it is standalone.
     for arguments in [&[][..], &["--base-protocol"]] {
         let servers = [Server::with(arguments), Server::with(arguments)];
         let addresses = servers.each_ref().map(Server::address);
-        for line in ["ping", "run --quiet job -- echo started", "acquire job", "acquire --base-protocol job"]
-        {
-            assert_refused(&addresses, line);
+        assert_refused(&addresses, "ping", COMPARED);
+        for line in ["run --quiet job -- echo started", "acquire job", "acquire --base-protocol job"] {
+            assert_refused(&addresses, line, STANDALONE);
         }
         for server in &servers {
             assert_exit(&server.run_to_end(&["job", "--", "true"]), 0, "");
@@ -54,41 +51,39 @@ fn a_held_key_does_not_hide_the_mistake() {
     for address in addresses.chunks(1) {
         assert_exit(&output(address, "acquire job"), 0, "");
     }
-    assert_refused(&addresses, "run --no-wait job -- echo started");
-    assert_refused(&addresses, "run --wait 200 --budget 1 job -- echo started");
+    assert_refused(&addresses, "run --no-wait job -- echo started", STANDALONE);
+    assert_refused(&addresses, "run --wait 200 --budget 1 job -- echo started", STANDALONE);
 }
 
 #[test]
-fn several_addresses_of_one_server_are_accepted() {
+fn every_command_refuses_two_entries_for_one_server() {
     let server = Server::with(&["--listen", "127.0.0.2:0"]);
     let addresses: Vec<_> = server.addresses.iter().map(ToString::to_string).collect();
     assert_eq!(addresses.len(), 2);
-    for line in COMMANDS {
-        let output = output(&addresses, line);
-        assert!(output.status.success() && !stderr(&output).contains(REFUSAL), "{output:?}");
+    let files = Evidence::new();
+    let receipt = files.write("receipt", stdout(&output(&addresses[..1], "acquire held")));
+    let release = format!("release --token-file {receipt} held");
+    let renew = format!("renew --token-file {receipt} held");
+    for line in ["ping", "run job -- echo started", "acquire job", &release, &renew, "who job", "bench"] {
+        assert_refused(&addresses, line, STANDALONE);
     }
 }
 
 #[test]
-fn a_silent_address_causes_a_warning_and_leaves_the_budget() {
+fn a_repeated_entry_is_one_server() {
     let server = Server::start();
-    let silent = TcpListener::bind("127.0.0.1:0").expect("a port");
-    let silent = silent.local_addr().expect("bound").to_string();
-    let output = output(&[server.address(), silent.clone()], "acquire --json --lease 10 --budget 9.5 job");
-    assert_exit(&output, 0, &format!("{silent} did not execute a test request"));
-    let receipt: Value = serde_json::from_slice(&output.stdout).expect("JSON");
-    assert!(receipt["lease_left"].as_f64().expect("seconds") > 9.2, "{receipt}");
+    for line in ["ping", "run job -- true", "acquire job"] {
+        assert_exit(&output(&[server.address(), server.address()], line), 0, "");
+    }
 }
 
 #[test]
-fn the_check_stays_within_the_prefix_of_a_credential() {
-    let files = Evidence::new();
-    let secret = files.write("secret", "4f6c1e0b9a7d3c52e8f1");
-    let credentials = files.write("credentials", "jobs 4f6c1e0b9a7d3c52e8f1 jobs/\n");
-    let servers = [(); 2].map(|()| Server::with(&["--credentials-file", &credentials]));
-    let addresses = servers.each_ref().map(Server::address);
-    for key in ["jobs/a".to_owned(), format!("jobs/a{}", "é".repeat(61))] {
-        assert_refused(&addresses, &format!("acquire --secret-file {secret} {key}"));
+fn a_silent_address_does_not_hide_the_mistake() {
+    let silent = TcpListener::bind("127.0.0.1:0").expect("a port");
+    for arguments in [&[][..], &["--base-protocol"]] {
+        let server = Server::with(arguments);
+        let addresses = [silent.local_addr().expect("bound").to_string(), server.address()];
+        assert_refused(&addresses, "run job -- echo started", STANDALONE);
     }
 }
 
@@ -100,14 +95,14 @@ fn ping_tells_clusters_apart_through_their_followers() {
     let leader = |cluster: &Cluster| cluster.address(cluster.leader() + 1);
     let follower = |cluster: &Cluster| cluster.address((cluster.leader() + 1) % 3 + 1);
     assert_exit(&output(&[leader(&ours), follower(&ours)], "ping"), 0, "");
-    assert_refused(&[leader(&ours), leader(&theirs)], "ping");
-    assert_refused(&[leader(&ours), follower(&theirs)], "ping");
+    assert_refused(&[leader(&ours), leader(&theirs)], "ping", COMPARED);
+    assert_refused(&[leader(&ours), follower(&theirs)], "ping", COMPARED);
     let standalone = Server::start();
-    assert_refused(&[standalone.address(), follower(&ours)], "ping");
+    assert_refused(&[standalone.address(), follower(&ours)], "ping", COMPARED);
 }
 
 #[test]
-fn the_clients_of_a_cluster_make_no_check() {
+fn a_cluster_is_accepted_despite_a_silent_address() {
     let cluster = Cluster::start();
     let silent = TcpListener::bind("127.0.0.1:0").expect("a port");
     let addresses = [cluster.address(cluster.leader() + 1), silent.local_addr().expect("bound").to_string()];
@@ -126,5 +121,5 @@ fn ping_refuses_a_standalone_server_beside_a_node_that_cannot_forward() {
             drop(stream.read_to_end(&mut Vec::new()));
         }
     });
-    assert_refused(&[server.address(), follower], "ping");
+    assert_refused(&[server.address(), follower], "ping", COMPARED);
 }

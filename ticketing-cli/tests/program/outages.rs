@@ -65,21 +65,24 @@ impl Standalone {
         Self { server, port, state }
     }
 
-    /// Kills the server and starts it again, so that it is in quarantine for 250 s.
-    fn crash(self) -> Self {
+    /// Kills the server and starts it again with `options`, so that it is in quarantine for 250 s.
+    fn crash(self, options: &[&str]) -> Self {
         let Self { server, port, state } = self;
         end(server, Signal::SIGKILL);
-        let server = Server::at(&port.address().to_string(), &["--state-dir", &state.text("")]);
+        let server =
+            Server::at(&port.address().to_string(), &[&["--state-dir", &state.text("")], options].concat());
         Self { server, port, state }
     }
 }
 
 #[test]
 fn a_waiter_names_a_quarantine_unless_quiet() {
-    let standalone = Standalone::start().crash();
+    let standalone = Standalone::start().crash(&[]);
     let address = standalone.server.address();
     let closed = Port::reserve();
-    let with_a_dead_server = format!("{},{address}", closed.address());
+    // Like a cluster node, this server does not say that it is standalone.
+    let undescribed = Standalone::start().crash(&["--base-protocol"]);
+    let with_a_dead_server = format!("{},{}", closed.address(), undescribed.server.address());
     let quiet = Caller::start(&address, "run -q -w 200 free true");
     let cases = [
         (&address, "run -w 200 free true"),
@@ -113,7 +116,7 @@ fn a_queued_waiter_whose_wait_ends_in_an_outage_names_the_cause() {
         let standalone = Standalone::start();
         let mut waiter = Caller::queue(&standalone.server.address());
         standalone.server.signal(Signal::SIGKILL);
-        let _standalone = if restarts { standalone.crash() } else { standalone };
+        let _standalone = if restarts { standalone.crash(&[]) } else { standalone };
         assert_eq!(waiter.process.code(), Some(76));
         let errors = waiter.errors();
         let last = errors.lines().last().expect("a line");
@@ -134,7 +137,7 @@ fn a_queued_waiter_names_a_stopped_server_and_not_its_last_redirect() {
 
 #[test]
 fn an_immediate_attempt_and_a_watch_print_only_their_own_messages() {
-    let standalone = Standalone::start().crash();
+    let standalone = Standalone::start().crash(&[]);
     let address = standalone.server.address();
     let watch = Caller::start(&address, "who --watch k");
     let mut attempt = Caller::start(&address, "run -n free true");

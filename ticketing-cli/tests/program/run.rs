@@ -253,8 +253,7 @@ fn servers_and_secrets_come_from_the_environment_too() {
         configure(&mut command);
         command.output().expect("it starts").status.code()
     };
-    let closed = Port::reserve();
-    let servers = format!("{},{}", server.address(), closed.address());
+    let servers = format!("{0},{0}", server.address());
     assert_eq!(
         run(&|run| _ = run.env("TICKETING_SERVERS", &servers).env("TICKETING_SECRET_FILE", &file)),
         Some(0)

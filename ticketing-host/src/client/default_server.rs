@@ -5,9 +5,9 @@ use std::ffi::OsString;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
+use ticketing_proto::client::ConfigError;
 use ticketing_proto::limits::DEFAULT_PORT;
 use ticketing_proto::wire::auth::Secret;
-use tracing::warn;
 
 const SYSTEM_DIRECTORY: &str = "/etc/ticketing";
 /// The variables that name a service's addresses for the other protocols.
@@ -15,27 +15,21 @@ const VARIABLES: [&str; 2] = ["TICKETING_URL", "TICKETING_ADMIN_SERVERS"];
 /// The client files of `cluster init`, also where a copy of their whole directory puts them.
 const FILES: [&str; 4] = ["client.toml", "client.env", "env", "client/client.toml"];
 
-/// Adds the default server if there is no address, and warns if a variable or file suggests other servers.
+/// Adds the default server if there is no address. Fails instead if a variable or file suggests other servers.
 ///
-/// Returns whether the handshake must decide instead; see [`expect_secret`](super::shared::Shared::expect_secret).
-#[must_use]
-pub(super) fn fall_back_to_default(addresses: &mut Vec<Box<str>>, secret: &Secret) -> bool {
+/// Returns whether the server must also [ask for the secret](ticketing_proto::client::Broker::expect_secret).
+pub(super) fn fall_back_to_default(
+    addresses: &mut Vec<Box<str>>,
+    secret: &Secret,
+) -> Result<bool, ConfigError> {
     if !addresses.is_empty() {
-        return false;
+        return Ok(false);
+    }
+    if let Some(sign) = find_sign(|name| env::var_os(name), Path::new(SYSTEM_DIRECTORY)) {
+        return Err(ConfigError::WrongDefault { sign: sign.into() });
     }
     addresses.push(format!("127.0.0.1:{DEFAULT_PORT}").into());
-    let Some(sign) = find_sign(|name| env::var_os(name), Path::new(SYSTEM_DIRECTORY)) else {
-        return !secret.is_empty();
-    };
-    warn_of_default(&sign);
-    false
-}
-
-pub(super) fn warn_of_default(sign: &str) {
-    warn!(
-        "using the default server 127.0.0.1:{DEFAULT_PORT}, although {sign}; set TICKETING_SERVERS to the servers \
-         that you mean"
-    );
+    Ok(!secret.is_empty())
 }
 
 fn find_sign(variable: impl Fn(&str) -> Option<OsString>, system: &Path) -> Option<String> {
@@ -68,12 +62,8 @@ mod tests {
     #[test]
     fn default_server_never_joins_another_address() {
         let mut addresses: Vec<Box<str>> = vec!["a:1".into()];
-        assert!(!fall_back_to_default(&mut addresses, &Secret::new(*b"secret")));
+        assert_eq!(fall_back_to_default(&mut addresses, &Secret::new(*b"secret")), Ok(false));
         assert_eq!(addresses.join(","), "a:1");
-
-        addresses.clear();
-        assert!(!fall_back_to_default(&mut addresses, &Secret::default()));
-        assert_eq!(addresses.join(","), "127.0.0.1:5225");
     }
 
     #[test]

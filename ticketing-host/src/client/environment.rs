@@ -6,14 +6,14 @@ use std::io::{self, ErrorKind};
 use std::path::Path;
 use std::{env, mem};
 
-use ticketing_proto::client::BrokerConfig;
+use ticketing_proto::client::{BrokerConfig, ConfigError};
 use ticketing_proto::tls::ClientTls;
 use ticketing_proto::wire::auth::Secret;
 use tracing::warn;
 
 use super::default_server::fall_back_to_default;
 use super::reload::SecretLoader;
-use crate::input::{parse_server_address, read_secret};
+use crate::input::{parse_server_address, read_secret, remove_repeats};
 
 const SERVERS: &str = "TICKETING_SERVERS";
 const SECRET: &str = "TICKETING_SECRET";
@@ -32,12 +32,15 @@ pub struct Inherited {
 }
 
 impl Inherited {
-    /// Supplies the environment's servers or the default one, unless there are explicit `addresses`.
+    /// Removes repeats from the explicit `addresses`. If there are none, supplies the environment's or the default.
     ///
-    /// Returns whether to [expect a secret](super::shared::Shared::expect_secret).
-    #[must_use]
-    pub fn complete(&self, addresses: &mut Vec<Box<str>>, secret: &Secret) -> bool {
-        let Some(inherited) = &self.addresses else { return false };
+    /// Returns whether to [expect a secret](ticketing_proto::client::Broker::expect_secret).
+    ///
+    /// # Errors
+    /// Fails if it would supply the default despite a sign of another server.
+    pub fn complete(&self, addresses: &mut Vec<Box<str>>, secret: &Secret) -> Result<bool, ConfigError> {
+        remove_repeats(addresses);
+        let Some(inherited) = &self.addresses else { return Ok(false) };
         if addresses.is_empty() {
             addresses.clone_from(inherited);
         }
@@ -68,7 +71,8 @@ struct Environment<F>(F);
 
 impl<F: Fn(&str) -> Option<OsString>> Environment<F> {
     fn config(&self) -> io::Result<(BrokerConfig, Option<SecretLoader>)> {
-        let addresses = self.addresses()?;
+        let mut addresses = self.addresses()?;
+        remove_repeats(&mut addresses);
         let (secret, loader) = self.secret()?;
         let config = BrokerConfig { secret, tls: self.tls()?, ..BrokerConfig::new(addresses, 0) };
         if self.0(SERVERS).is_some() {
@@ -185,7 +189,7 @@ mod tests {
 
     #[test]
     fn addresses_are_completed_as_in_the_cli() {
-        let config = config(&[(SERVERS, "a ::1 17001")]);
+        let config = config(&[(SERVERS, "a ::1 17001 A:5225")]);
         assert_eq!(config.addresses.join(","), "a:5225,[::1]:5225,127.0.0.1:17001");
     }
 
@@ -202,7 +206,6 @@ mod tests {
             (SERVERS, " , ", "no address"),
             (SERVERS, "a:0", "1 to 65535"),
             (SERVERS, "http://a:1", "not a URL"),
-            (SERVERS, "a,a:5225", "twice"),
             ("TICKETING_SECRET", "", "empty"),
             ("TICKETING_SECRET_FILE", "", "empty"),
             (TLS, "", "empty"),

@@ -1,4 +1,4 @@
-//! Logs why a client makes no progress, or is configured unsafely.
+//! Logs why a client makes no progress.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ impl Shared {
     /// For the driver: logs a closed connection, with a warning if the cause is likely to persist.
     pub fn log_disconnect(&self, address: &str, failure: Failure) {
         debug!(address, %failure, "connection closed");
-        if matches!(failure, Failure::Auth | Failure::Protocol(_) | Failure::Tls(_)) {
+        if failure.is_persistent() {
             if self.warnings.rejection.is_due() {
                 warn!(address, %failure, "connection closed");
             }
@@ -40,15 +40,6 @@ impl Shared {
             };
             warn!(%cause, "no server available; still trying");
         }
-    }
-
-    /// For the driver: logs that `address` is a standalone server, although the client has other addresses.
-    pub fn log_standalone(&self, address: &str) {
-        warn!(
-            address,
-            "this server is standalone, but the client lists several; standalone servers do not share locks, so a \
-             key can have two holders; list one server, or the nodes of one cluster"
-        );
     }
 
     /// For the driver: logs a refused renewal.

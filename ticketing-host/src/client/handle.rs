@@ -19,7 +19,6 @@ use ticketing_proto::sharing::{KeyState, Version};
 use ticketing_proto::time::Instant;
 use ticketing_proto::tls::ClientTls;
 use ticketing_proto::wire::auth::Secret;
-use ticketing_proto::wire::extended::Features;
 
 use super::addresses::split_addresses;
 use super::call::Call;
@@ -183,13 +182,6 @@ impl Client {
         self.handle.look(Broker::is_extended)
     }
 
-    /// See [`Broker::was_offered`].
-    #[doc(hidden)]
-    #[must_use]
-    pub fn was_offered(&self, features: Features) -> bool {
-        self.handle.look(|broker| broker.was_offered(features))
-    }
-
     /// See [`Broker::has_leader_hint`].
     #[doc(hidden)]
     #[must_use]
@@ -281,6 +273,7 @@ pub struct ClientBuilder<R> {
     first_owner: Owner,
     resolver: Option<Resolver>,
     base_protocol: bool,
+    expects_secret: bool,
     inherited: Inherited,
     runtime: PhantomData<fn() -> R>,
 }
@@ -297,6 +290,7 @@ impl<R: Runtime> ClientBuilder<R> {
             first_owner: Owner::FIRST,
             resolver: None,
             base_protocol: false,
+            expects_secret: false,
             inherited: Inherited::default(),
             runtime: PhantomData,
         }
@@ -313,8 +307,9 @@ impl<R: Runtime> ClientBuilder<R> {
     /// | `TICKETING_TLS_CA` | A PEM file of the only CAs to trust. Implies TLS. |
     /// | `TICKETING_TLS_NAME` | The name to verify in the server's certificate. Implies TLS. |
     ///
-    /// Without the variable or an [`address`](Self::address), the client uses `127.0.0.1:5225`, and logs a warning at
-    /// any sign that you meant another server. Unlike the CLI, it does not read `client.toml`.
+    /// Without the variable or an [`address`](Self::address), the client uses `127.0.0.1:5225`. At any sign that you
+    /// meant another server, [`build`](Self::build) fails instead. If the sign is a secret that the local server does not
+    /// ask for, the client's calls fail. Unlike the CLI, the client does not read `client.toml`.
     ///
     /// # Errors
     /// Fails if a variable is empty or invalid, both variables of the secret are set, a file is unusable, or TLS is
@@ -330,7 +325,8 @@ impl<R: Runtime> ClientBuilder<R> {
     /// any.
     ///
     /// The client opens two connections to a single address. It treats several addresses as nodes of one
-    /// cluster and opens one connection to each (`CC-1`). Include nodes that you plan to add later.
+    /// cluster and opens one connection to each (`CC-1`). Include nodes that you plan to add later. If one of
+    /// several addresses is a standalone server, calls fail with `WrongService`. A repeated address counts once.
     ///
     /// A single DNS name can stand for all nodes, but failover is slower. On the base protocol, the client
     /// only detects that a connected node has frozen when a request misses its deadline.
@@ -349,6 +345,13 @@ impl<R: Runtime> ClientBuilder<R> {
     /// Renewal, labels and key sets are then unavailable, and acquires do not resume after a failover.
     pub const fn base_protocol(mut self, base_protocol: bool) -> Self {
         self.base_protocol = base_protocol;
+        self
+    }
+
+    /// See [`Broker::expect_secret`].
+    #[doc(hidden)]
+    pub const fn expect_secret(mut self, expects_secret: bool) -> Self {
+        self.expects_secret = expects_secret;
         self
     }
 
@@ -426,7 +429,7 @@ impl<R: Runtime> ClientBuilder<R> {
     /// # Panics
     /// With tokio, panics outside a runtime or if the runtime's I/O or time driver is disabled.
     pub fn build(mut self) -> Result<Client, ConfigError> {
-        let expects_secret = self.inherited.complete(&mut self.addresses, &self.secret);
+        let expects_secret = self.inherited.complete(&mut self.addresses, &self.secret)?;
         let config = BrokerConfig {
             secret: self.secret,
             tls: self.tls,
@@ -438,8 +441,8 @@ impl<R: Runtime> ClientBuilder<R> {
         if !self.base_protocol {
             shared.call(|broker, _| broker.excuse_pauses());
         }
-        if expects_secret {
-            shared.expect_secret();
+        if expects_secret || self.expects_secret {
+            shared.call(|broker, _| broker.expect_secret());
         }
         if let Some(loader) = self.secret_loader.or(self.inherited.secret_loader) {
             shared.set_secret_loader(loader);

@@ -1,5 +1,6 @@
 //! Validation of `host:port` addresses.
 
+use std::collections::HashSet;
 use std::net::Ipv6Addr;
 
 use ticketing_proto::address::HostPort;
@@ -63,6 +64,12 @@ fn is_name_or_ipv4(host: &str) -> bool {
         return labels.clone().count() <= 4 && labels.all(|label| label.parse::<u8>().is_ok());
     }
     labels.all(|label| !label.is_empty() && !label.contains('%'))
+}
+
+/// Removes each address that repeats an earlier one, ignoring ASCII case (`CC-2`).
+pub fn remove_repeats(addresses: &mut Vec<impl AsRef<str>>) {
+    let mut seen = HashSet::new();
+    addresses.retain(|address| seen.insert(address.as_ref().to_ascii_lowercase()));
 }
 
 #[cfg(test)]

@@ -71,6 +71,17 @@ impl KnownVariables {
         environment.into_iter().filter_map(warning).collect()
     }
 
+    /// Returns the name of a variable in `environment` that was probably meant as one of `names`.
+    #[must_use]
+    pub fn find_misspelling(
+        names: &[&str],
+        environment: impl IntoIterator<Item = (OsString, OsString)>,
+    ) -> Option<OsString> {
+        let known = Self { read: names.iter().map(ToString::to_string).collect(), is_server: false };
+        let found = environment.into_iter().find(|variable| !known.warnings([variable.clone()]).is_empty());
+        found.map(|(name, _)| name)
+    }
+
     fn nearest(&self, normal: &str) -> Option<&str> {
         // Skip the edit distance computation for unrelated variables.
         if !normal.contains("TIC") && !normal.contains("TING") {

@@ -49,8 +49,7 @@ impl Broker {
         self.state.links.is_any_ready()
     }
 
-    /// Returns the failure of a connection that has not recovered, preferring authentication, protocol and
-    /// TLS errors.
+    /// Returns the failure of a connection that has not recovered, preferring those that a retry will not fix.
     #[must_use]
     pub fn last_failure(&self) -> Option<Failure> {
         self.state.links.last_failure()

@@ -380,8 +380,12 @@ impl Calls {
         });
     }
 
-    pub(super) fn stop(&mut self, links: &mut Links) {
-        self.fail_where(CallError::Unconfirmed, links, |_| true);
+    pub(super) fn fail_queries(&mut self, error: CallError, links: &mut Links) {
+        self.fail_where(error, links, |call| matches!(call.op, Op::Query(_)));
+    }
+
+    pub(super) fn fail_all(&mut self, error: CallError, links: &mut Links) {
+        self.fail_where(error, links, |_| true);
     }
 
     pub(super) fn handle_timeout(&mut self, now: Instant, id: CallId, links: &mut Links) {

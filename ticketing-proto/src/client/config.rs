@@ -3,7 +3,7 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use crate::id::Owner;
-use crate::limits::{DurationField, Lease, UnsupportedDuration};
+use crate::limits::{DEFAULT_PORT, DurationField, Lease, UnsupportedDuration};
 use crate::tls::ClientTls;
 use crate::wire::auth::Secret;
 use crate::wire::is_address;
@@ -105,11 +105,20 @@ pub enum ConfigError {
         /// The address.
         address: Box<str>,
     },
-    /// An address appears twice, ignoring ASCII case (`CC-2`).
+    /// An address appears twice, ignoring ASCII case (`CC-2`). The adapters' builders remove repeats instead.
     #[error("the address `{address}` is configured twice; remove the duplicate")]
     SameAddress {
         /// The address.
         address: Box<str>,
+    },
+    /// A builder from the environment has no address, and found a sign that `127.0.0.1` is the wrong one.
+    #[error(
+        "refusing the default server 127.0.0.1:{DEFAULT_PORT}, because {sign}; set TICKETING_SERVERS to the servers \
+         that you mean"
+    )]
+    WrongDefault {
+        /// The variable or file that suggests another server.
+        sign: Box<str>,
     },
     /// `max_in_flight` is 0.
     #[error("`max_in_flight` is 0; at least 1 acquire must be allowed in flight")]

@@ -114,12 +114,6 @@ pub enum Event {
     AcquireQueued(AcquireId),
     /// An advance completed. Take its result with [`Broker::claim_advance`](super::Broker::claim_advance).
     AdvanceEnded(CallId),
-    /// The client has several addresses, and one is a standalone server (`XN-6`). Unless they all lead to that
-    /// server, a key can have two holders, so warn the user. Emitted at most once.
-    StandaloneAmongSeveral {
-        /// The index to pass to [`Broker::address`](super::Broker::address).
-        address: usize,
-    },
 }
 
 /// Cumulative client counters.

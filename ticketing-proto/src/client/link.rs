@@ -243,7 +243,7 @@ impl Link {
     pub(super) fn backoff(&self, failure: Failure, jitter: u32) -> Duration {
         let pause = match failure {
             Failure::Overdue | Failure::PingTimeout | Failure::Stalled => return Duration::ZERO,
-            Failure::Auth => MAX_BACKOFF,
+            Failure::Auth | Failure::WrongService(_) => MAX_BACKOFF,
             _ => MIN_BACKOFF.saturating_mul(1 << self.failures.saturating_sub(1).min(5)).min(MAX_BACKOFF),
         };
         pause + pause.saturating_mul(jitter) / 2048
@@ -252,8 +252,7 @@ impl Link {
 
 /// Returns the shortened backoff for urgent reconnects, unless the failure points to a configuration error.
 pub(super) fn urgent_backoff(failure: Failure, jitter: u32) -> Option<Duration> {
-    let is_permanent = matches!(failure, Failure::Auth | Failure::Tls(_) | Failure::Protocol(_));
-    (!is_permanent).then(|| URGENT_BACKOFF + URGENT_BACKOFF.saturating_mul(jitter) / 2048)
+    (!failure.is_persistent()).then(|| URGENT_BACKOFF + URGENT_BACKOFF.saturating_mul(jitter) / 2048)
 }
 
 /// Returns the delay before retrying a redirected request: 10 ms, doubling with each retry up to 100 ms

@@ -22,7 +22,6 @@ use crate::id::ConnectionId;
 use crate::time::Instant;
 use crate::tls::{Channel, ClientTls, Opening, TlsError};
 use crate::wire::auth::Secret;
-use crate::wire::extended::Features;
 
 mod balancer;
 mod features;
@@ -79,8 +78,8 @@ pub(super) struct Links {
     was_extension_offered: bool,
     /// Whether an extended session has ended, so that a new one may start with a backlog.
     was_interrupted: bool,
-    /// The union of all offers so far.
-    pub(super) offers: Features,
+    /// Whether a server without a secret is refused.
+    pub(super) expects_secret: bool,
     have_routes_changed: bool,
     /// When a connection was last replaced to find out whether a feature is offered.
     renegotiated_at: Option<Instant>,
@@ -122,7 +121,7 @@ impl Links {
             allows_extension: false,
             was_extension_offered: false,
             was_interrupted: false,
-            offers: Features::NONE,
+            expects_secret: false,
             have_routes_changed: false,
             renegotiated_at: None,
         };
@@ -143,7 +142,7 @@ impl Links {
     pub(super) fn last_failure(&self) -> Option<Failure> {
         let failures = || self.links.iter().filter_map(|link| link.failure);
         failures()
-            .find(|failure| matches!(failure, Failure::Auth | Failure::Protocol(_) | Failure::Tls(_)))
+            .find(|failure| failure.is_persistent())
             .or_else(|| self.restriction())
             .or_else(|| failures().next())
     }

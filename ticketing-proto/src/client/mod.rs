@@ -136,6 +136,7 @@ pub use config::{AcquireOptions, BrokerConfig, ConfigError, DEFAULT_MAX_IN_FLIGH
 pub use deadlines::Deadlines;
 pub use error::{
     AcquireError, CallError, Failure, InvalidLimit, Loss, ProtocolError, ReleaseError, Released, Unreached,
+    WrongService,
 };
 pub use event::{AcquireId, CallId, Event, ReleaseId, Stats};
 pub use options::{LockOptions, default_grace, max_grace};

@@ -545,6 +545,11 @@ impl Releases {
         self.requests.select(|_| true).into_iter().for_each(|token| self.end_unanswered(token, links));
     }
 
+    /// Fails all releases. None may have been sent.
+    pub(super) fn fail_all(&mut self, error: ReleaseError, links: &mut Links) {
+        self.requests.select(|_| true).into_iter().for_each(|token| self.end(token, Err(error), links));
+    }
+
     /// Completes a release without waiting for further replies.
     fn end_unanswered(&mut self, token: Token, links: &mut Links) {
         let Some(release) = self.requests.get(&token) else { return };

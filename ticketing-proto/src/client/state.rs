@@ -8,7 +8,7 @@ use super::call_results::CallResults;
 use super::calls::{Calls, Origin};
 use super::codec::{self, Incoming};
 use super::config::BrokerConfig;
-use super::error::{AcquireError, Failure, ProtocolError, Released};
+use super::error::{AcquireError, CallError, Failure, ProtocolError, ReleaseError, Released, WrongService};
 use super::event::{CallId, TicketId};
 use super::lanes::Item;
 use super::links::{Links, PendingRequests, Reload};
@@ -214,8 +214,10 @@ impl BrokerState {
         loop {
             match reader.next(&self.links.secret, &mut data) {
                 Ok(Some(Incoming::Greeting { response, offered, selected })) => {
-                    self.links.note_offer(link, offered);
-                    self.handle_greeting(now, link, &response, selected);
+                    match self.links.check_offer(offered) {
+                        Ok(()) => self.handle_greeting(now, link, &response, selected),
+                        Err(error) => self.refuse_service(now, link, error),
+                    }
                 }
                 Ok(Some(Incoming::Forwarding { response })) => self.links.forward(link, &response),
                 Ok(Some(Incoming::Extended(reply))) => self.handle_extended_reply(now, link, reply),
@@ -243,6 +245,24 @@ impl BrokerState {
             }
             self.releases.retry_exhausted();
             self.wake_leader_waiters(link);
+        }
+    }
+
+    /// Closes the connection to a wrong service, and fails the acquires and queries (`XN-6`).
+    fn refuse_service(&mut self, now: Instant, link: usize, error: WrongService) {
+        self.end_session(now, link, Failure::WrongService(error));
+        self.calls.fail_queries(CallError::WrongService(error), &mut self.links);
+        let (acquires, mut cx) = self.acquires(now);
+        acquires.fail_all(&AcquireError::WrongService(error), &mut cx);
+    }
+
+    /// Fails the other calls and the releases too, unless a hold from another server may depend on them.
+    fn fail_at_wrong_service(&mut self) {
+        if self.links.sessions == 0
+            && let Some(error) = self.links.wrong_service()
+        {
+            self.calls.fail_all(CallError::WrongService(error), &mut self.links);
+            self.releases.fail_all(ReleaseError::WrongService(error), &mut self.links);
         }
     }
 
@@ -407,6 +427,7 @@ impl BrokerState {
     /// Runs after every input. Assigns pending requests to connections, and stops a closing client that has
     /// no work left.
     pub(super) fn dispatch(&mut self, now: Instant) {
+        self.fail_at_wrong_service();
         self.release_unwanted(now);
         self.releases.dispatch(now, &mut self.links);
         if self.links.allows_extension {

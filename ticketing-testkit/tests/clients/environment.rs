@@ -1,5 +1,6 @@
 //! Explicit settings on a builder from the environment. Each test runs itself again with the variables set.
 
+use std::ffi::OsStr;
 use std::process::Command;
 use std::time::Duration;
 use std::{env, fs, io, thread};
@@ -18,6 +19,7 @@ on_each_adapter! {
     async
     explicit_addresses_replace_those_of_the_environment,
     an_explicit_secret_replaces_the_file_of_the_environment,
+    a_sign_of_another_server_forbids_only_the_default,
 }
 
 const IS_CHILD: &str = "IS_ENVIRONMENT_TEST";
@@ -42,12 +44,17 @@ fn run_in_child(adapter: Adapter) -> String {
     let server = serve(adapter);
     let file = NamedTempFile::new().unwrap();
     fs::write(&file, "right").unwrap();
+    let address = server.address().to_string();
+    run_with(&[("TICKETING_SERVERS", address.as_ref()), ("TICKETING_SECRET_FILE", file.path().as_ref())])
+}
+
+/// Runs the current test in a process that has only `variables`. Returns its stderr.
+fn run_with(variables: &[(&str, &OsStr)]) -> String {
     let output = Command::new(env::current_exe().unwrap())
         .args(["--exact", thread::current().name().unwrap()])
         .env_clear()
         .env(IS_CHILD, "1")
-        .env("TICKETING_SERVERS", server.address().to_string())
-        .env("TICKETING_SECRET_FILE", file.path())
+        .envs(variables.iter().copied())
         .output()
         .unwrap();
     assert!(String::from_utf8_lossy(&output.stdout).contains("ok. 1 passed"), "{output:?}");
@@ -92,4 +99,16 @@ async fn an_explicit_secret_replaces_the_file_of_the_environment(adapter: Adapte
     let before_rotation = from_env(adapter);
     fs::write(&path, "right").unwrap();
     assert_eq!(try_lock(before_rotation).await, Ok(()));
+}
+
+async fn a_sign_of_another_server_forbids_only_the_default(adapter: Adapter) {
+    if env::var_os(IS_CHILD).is_none() {
+        run_with(&[("TICKETING_URL", "http://127.0.0.1:1".as_ref())]);
+        return;
+    }
+    let error = from_env(adapter).build().map(drop).unwrap_err().to_string();
+    assert!(error.contains("TICKETING_URL is set; set TICKETING_SERVERS"), "{error}");
+    let server = serve(adapter);
+    let explicit = from_env(adapter).address(server.address().to_string());
+    assert_eq!(try_lock(explicit.secret(Secret::new(*b"right"))).await, Ok(()));
 }

@@ -1,34 +1,36 @@
-//! The warning about a standalone server among several (`XN-6`). The log subscriber is global, so each test has
-//! its own process.
+//! A client with several addresses refuses a standalone server (`XN-6`).
 
-use std::fs;
-use std::sync::Mutex;
+use std::time::Duration;
 
-use tempfile::NamedTempFile;
+use ticketing_proto::client::{AcquireError, AcquireOptions, WrongService};
 use ticketing_testkit::adapter::{Adapter, block_on};
 use ticketing_testkit::client::Client;
-use ticketing_testkit::cluster::wait_until;
+use ticketing_testkit::on_each_adapter;
 use ticketing_testkit::server::Running;
-use ticketing_testkit::{on_each_adapter, process};
 
 on_each_adapter! {
-    only_a_client_of_several_servers_warns_and_only_once,
+    a_standalone_server_among_several_is_refused,
+    a_repeated_address_is_one_server,
 }
 
-fn only_a_client_of_several_servers_warns_and_only_once(adapter: Adapter) {
-    if process::passed_in_child() {
-        return;
-    }
-    let log = NamedTempFile::new().unwrap();
-    tracing_subscriber::fmt().with_ansi(false).with_writer(Mutex::new(log.reopen().unwrap())).init();
+const OPTIONS: AcquireOptions = AcquireOptions::new(Duration::ZERO).wait(Duration::from_secs(20));
+
+fn a_standalone_server_among_several_is_refused(adapter: Adapter) {
     let first = Running::start(adapter);
     let second = Running::start(adapter);
-    let warnings_after = |addresses: String| {
-        let client = Client::builder(adapter).address(addresses).build().unwrap();
-        wait_until("two handshakes", || client.stats().sessions == 2);
+    for base_protocol in [false, true] {
+        let addresses = format!("{},{}", first.address(), second.address());
+        let client =
+            Client::builder(adapter).address(addresses).base_protocol(base_protocol).build().unwrap();
+        let error = block_on(client.acquire("k", OPTIONS)).unwrap_err();
+        assert_eq!(error, AcquireError::WrongService(WrongService::Standalone));
         block_on(client.close());
-        fs::read_to_string(log.path()).unwrap().matches("this server is standalone").count()
-    };
-    assert_eq!(warnings_after(first.address().to_string()), 0);
-    assert_eq!(warnings_after(format!("{},{}", first.address(), second.address())), 1);
+    }
+}
+
+fn a_repeated_address_is_one_server(adapter: Adapter) {
+    let server = Running::start(adapter);
+    let client = Client::builder(adapter).address(format!("{0},{0}", server.address())).build().unwrap();
+    drop(block_on(client.acquire("k", OPTIONS)).expect("the lock is free"));
+    block_on(client.close());
 }

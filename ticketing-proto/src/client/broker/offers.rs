@@ -1,14 +1,12 @@
-//! The part of the [`Broker`] API with which the CLI checks its configuration.
+//! The part of the [`Broker`] API with which the adapters and the CLI check their configuration.
 
 use super::Broker;
-use crate::wire::extended::Features;
 
 #[doc(hidden)]
 impl Broker {
-    /// Returns whether any server has offered `features`.
-    #[must_use]
-    pub const fn was_offered(&self, features: Features) -> bool {
-        self.state.links.offers.contains(features)
+    /// Makes the client refuse a server that asks for no secret. Call it before the first connection is made.
+    pub const fn expect_secret(&mut self) {
+        self.state.links.expects_secret = true;
     }
 
     /// Returns whether any node has named a leader, which a standalone server never does (`RD-3`).

@@ -75,6 +75,9 @@ impl Broker {
             if let Some(given) = wait.filter(|&wait| wait > MAX_LONG_WAIT) {
                 return Err(UnsupportedDuration { field: DurationField::LongWait, given }.into());
             }
+            if let Some(error) = state.links.wrong_service() {
+                return Err(CallError::WrongService(error));
+            }
             let kind = match (wait, timeout) {
                 (None, _) => Kind::Endless,
                 (Some(_), None) => Kind::Single,

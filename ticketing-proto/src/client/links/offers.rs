@@ -1,17 +1,21 @@
-//! Records what servers say about themselves (`XN-5`).
+//! Refuses servers whose description of themselves does not fit the configuration (`XN-5`, `XN-6`).
 
 use super::Links;
-use crate::client::event::Event;
+use crate::client::error::{Failure, WrongService};
 use crate::wire::extended::Features;
 
 impl Links {
-    /// Records the offer in a link's challenge, and reports the first standalone server among several (`XN-6`).
-    pub(in crate::client) fn note_offer(&mut self, link: usize, offered: Features) {
-        let is_first = offered.contains(Features::STANDALONE) && !self.offers.contains(Features::STANDALONE);
-        if is_first && self.addresses.len() > 1 {
-            self.events.push_back(Event::StandaloneAmongSeveral { address: self.links[link].address });
-        }
-        self.offers = self.offers.union(offered);
+    /// Checks the offer in a challenge.
+    pub(in crate::client) const fn check_offer(&self, offered: Features) -> Result<(), WrongService> {
+        WrongService::check(offered, self.addresses.len(), self.expects_secret)
+    }
+
+    /// Returns the error for new acquires and queries, while the latest attempt at some address was refused.
+    pub(in crate::client) fn wrong_service(&self) -> Option<WrongService> {
+        self.links.iter().find_map(|link| match link.failure {
+            Some(Failure::WrongService(error)) => Some(error),
+            _ => None,
+        })
     }
 
     /// Returns whether any node has named a leader, which a standalone server never does (`RD-3`).

@@ -3,7 +3,7 @@
 use super::BrokerState;
 use crate::client::acquires::Context;
 use crate::client::calls::{Answer, Origin, RECHECK};
-use crate::client::error::{Failure, ProtocolError};
+use crate::client::error::{CallError, Failure, ProtocolError};
 use crate::client::frame_id::FrameId;
 use crate::client::lanes::Item;
 use crate::time::Instant;
@@ -121,7 +121,7 @@ impl BrokerState {
         loop {
             self.deliver_results(now);
             if self.links.is_stopping() {
-                self.calls.stop(&mut self.links);
+                self.calls.fail_all(CallError::Unconfirmed, &mut self.links);
             } else if !self.is_closed() {
                 self.tickets.dispatch(now, &mut self.calls);
             }

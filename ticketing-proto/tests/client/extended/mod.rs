@@ -5,6 +5,7 @@ mod checkpoints;
 mod gateway;
 mod grace;
 mod negotiation;
+mod one_service;
 mod overload;
 mod pauses;
 mod renewal;
