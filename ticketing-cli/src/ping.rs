@@ -17,7 +17,7 @@ use ticketing_proto::wire::extended::Features;
 use crate::connection::transport::{CLOSED, NO_RESPONSE, REFUSED, StepTimeout};
 use crate::connection::{Connection, Failed, NOT_FORWARDED, Step, current_secret, first_responsive, resolve};
 use crate::destination::{Destination, Origin};
-use crate::exit::{Failure, WRONG_SECRET, say};
+use crate::exit::{Failure, USAGE, WRONG_SECRET, say};
 use crate::options::flags::PingArgs;
 use crate::probe::request;
 use crate::probe::response::Response;
@@ -86,7 +86,10 @@ pub(crate) fn ping(args: &PingArgs) -> Result<u8, Failure> {
     if let Some(warning) = services::uncompared_warning(&check.run()?).filter(|_| has_several) {
         say(format_args!("{warning}"));
     }
-    fit.map_err(Failure::usage)?;
+    if let Err(error) = fit {
+        say(format_args!("{error}"));
+        code = if code == 0 { USAGE } else { code };
+    }
     if code == 0 && !has_granted {
         say(format_args!(
             "none of these servers is the leader; add the leader's address to --server, or pass --forward"

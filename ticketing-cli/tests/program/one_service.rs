@@ -61,7 +61,7 @@ fn every_command_refuses_two_entries_for_one_server() {
     let addresses: Vec<_> = server.addresses.iter().map(ToString::to_string).collect();
     assert_eq!(addresses.len(), 2);
     let files = Evidence::new();
-    let receipt = files.write("receipt", stdout(&output(&addresses[..1], "acquire held")));
+    let receipt = files.write("receipt", stdout(&output(&addresses[..1], "acquire --renewable held")));
     let release = format!("release --token-file {receipt} held");
     let renew = format!("renew --token-file {receipt} held");
     for line in ["ping", "run job -- echo started", "acquire job", &release, &renew, "who job", "bench"] {

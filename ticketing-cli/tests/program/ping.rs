@@ -115,7 +115,8 @@ fn the_exit_code_says_which_step_failed() {
 
 #[test]
 fn a_follower_passes_only_if_the_leader_is_listed() {
-    let server = Server::start();
+    // Like a leader, this server does not say that it is standalone.
+    let server = Server::with(&["--base-protocol"]);
     let follower = || {
         fake(|stream| {
             until_acquire(stream);

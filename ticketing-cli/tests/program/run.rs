@@ -134,7 +134,6 @@ fn a_wrong_command_line_is_64() {
         &["--lease", "5", "--grace", "5", "k", "--", "true"],
         &["-E", "256", "k", "--", "true"],
         &["--server", "no:port:here", "k", "--", "true"],
-        &["--server", "a:1", "--server", "A:1", "k", "--", "true"],
         &["--token", "secret", "k", "--", "true"],
         &["--secret-file", "/nonexistent", "k", "--", "true"],
     ] {
