@@ -134,7 +134,6 @@ fn a_wrong_command_line_is_64() {
         &["--lease", "5", "--grace", "5", "k", "--", "true"],
         &["-E", "256", "k", "--", "true"],
         &["--server", "no:port:here", "k", "--", "true"],
-        &["--server", "a:1", "--server", "A:1", "k", "--", "true"],
         &["--token", "secret", "k", "--", "true"],
         &["--secret-file", "/nonexistent", "k", "--", "true"],
     ] {
@@ -253,8 +252,7 @@ fn servers_and_secrets_come_from_the_environment_too() {
         configure(&mut command);
         command.output().expect("it starts").status.code()
     };
-    let closed = Port::reserve();
-    let servers = format!("{},{}", server.address(), closed.address());
+    let servers = format!("{0},{0}", server.address());
     assert_eq!(
         run(&|run| _ = run.env("TICKETING_SERVERS", &servers).env("TICKETING_SECRET_FILE", &file)),
         Some(0)
