@@ -119,7 +119,6 @@ impl Leader {
     }
 
     /// Returns the table, to set its limits. Requests must go through the leader.
-    #[doc(hidden)]
     pub const fn table_mut(&mut self) -> &mut Table<impl Journal> {
         &mut self.table
     }
