@@ -53,6 +53,14 @@ pub(crate) fn advise(error: &mut clap::Error, arguments: &[OsString]) {
         (ErrorKind::UnknownArgument, "release" | "who" | "ping") => {
             (ContextKind::InvalidArg, CLIENT_OPTIONS.to_vec())
         }
+        // The most similar name would leave the server without a secret.
+        (ErrorKind::UnknownArgument, "serve") => (
+            ContextKind::InvalidArg,
+            vec![(
+                &["--token-file"][..],
+                "use --secret-file for clients, or --admin-token-file for the admin API",
+            )],
+        ),
         (ErrorKind::InvalidSubcommand, _) => (ContextKind::InvalidSubcommand, SUBCOMMANDS.to_vec()),
         _ => return,
     };

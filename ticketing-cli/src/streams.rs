@@ -1,23 +1,27 @@
 //! The state of the standard streams and their terminal.
 
-use std::fs::File;
+use std::fs::{File, Metadata};
 use std::io;
 use std::os::fd::AsFd;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 
-/// Creates or truncates an output file, unless `path` names an inherited descriptor.
+/// Creates or truncates an output file, unless `path` leads to an inherited descriptor.
 ///
 /// Opening `/dev/stderr` again would erase the log that it is redirected to, and fails for a socket.
 pub(crate) fn create_output(path: &Path) -> io::Result<File> {
-    let descriptor =
-        ["/dev/fd", "/proc/self/fd"].iter().find_map(|list| path.strip_prefix(list).ok()?.to_str());
-    if path == Path::new("/dev/stdout") || descriptor == Some("1") {
-        io::stdout().as_fd().try_clone_to_owned().map(File::from)
-    } else if path == Path::new("/dev/stderr") || descriptor == Some("2") {
-        io::stderr().as_fd().try_clone_to_owned().map(File::from)
-    } else if descriptor.is_some() {
+    let identity = |file: Metadata| (file.dev(), file.ino());
+    if let Ok(wanted) = path.metadata().map(identity) {
+        for stream in [io::stdout().as_fd(), io::stderr().as_fd()] {
+            let stream = File::from(stream.try_clone_to_owned()?);
+            if stream.metadata().map(identity)? == wanted {
+                return Ok(stream);
+            }
+        }
+    }
+    if path.starts_with("/dev/fd") || path.starts_with("/proc/self/fd") {
         File::options().append(true).open(path)
     } else {
         File::create(path)

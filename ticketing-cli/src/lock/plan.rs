@@ -12,8 +12,8 @@ use crate::exit::Failure;
 const DEFAULT_BUDGET: Duration = Duration::from_secs(10);
 /// The longest wait with renewal (`XA-9`).
 const MAX_RENEWED_WAIT: Duration = Duration::from_secs(65_535);
-/// The time that a chosen lease leaves for the grant to arrive with the whole budget.
-const GRANT_ALLOWANCE: Duration = Duration::from_millis(500);
+/// The time that a chosen lease leaves for the grant to arrive with the whole budget. `--no-wait` allows as long.
+const GRANT_ALLOWANCE: Duration = Duration::from_secs(5);
 
 /// The validated durations of one run.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -225,9 +225,9 @@ mod tests {
     fn the_lease_is_the_shortest_that_fits_the_budget_and_the_grace() {
         let lease = |budget, grace| Plan::renewed_to_fit(s(1), budget, grace, None).map(|plan| plan.lease);
         assert_eq!(lease(None, None), Ok(s(30)));
-        assert_eq!(lease(Some(s(29)), Some(s(15))), Ok(s(30)));
-        assert_eq!(lease(Some(Duration::from_millis(29_960)), None), Ok(s(31)), "the grant takes time");
-        assert_eq!(lease(Some(s(60)), None), Ok(s(61)));
+        assert_eq!(lease(Some(s(24)), Some(s(15))), Ok(s(30)));
+        assert_eq!(lease(Some(s(29)), None), Ok(s(35)), "the grant takes time");
+        assert_eq!(lease(Some(s(60)), None), Ok(s(66)));
         assert_eq!(lease(Some(s(60)), Some(s(40))), Ok(s(80)));
         assert_eq!(lease(Some(s(249)), Some(s(125))), Ok(s(250)));
         assert!(lease(None, Some(s(126))).is_err());

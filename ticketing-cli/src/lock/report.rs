@@ -2,6 +2,7 @@
 
 use std::fs::File;
 use std::io::{self, Write as _};
+use std::os::fd::AsFd as _;
 use std::os::unix::process::ExitStatusExt as _;
 use std::path::Path;
 use std::process::ExitStatus;
@@ -65,7 +66,10 @@ pub(crate) struct Report(File);
 impl Report {
     /// Creates or truncates the file. `-` means stdout.
     pub(crate) fn create(path: &Path) -> Result<Self, Failure> {
-        let file = create_output(if path.as_os_str() == "-" { Path::new("/dev/stdout") } else { path });
+        let file = match path.to_str() {
+            Some("-") => io::stdout().as_fd().try_clone_to_owned().map(File::from),
+            _ => create_output(path),
+        };
         file.map(Self).map_err(|error| {
             let shown = path.to_string_lossy();
             Failure::usage(format_args!("cannot write the report to {}: {error}", Escaped(&shown)))

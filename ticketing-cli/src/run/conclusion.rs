@@ -85,8 +85,8 @@ impl Run<'_> {
         if end.is_incomplete {
             self.warn(&format!(
                 "{stopped}, so its work may be incomplete; make it wait for its work, or add --stop-leftovers if \
-                 they are only helpers; if it starts a daemon, redirect the daemon's output (>/dev/null 2>&1), \
-                 which otherwise keeps a logger such as tee alive"
+                 they are only helpers; start a daemon with setsid, and redirect the daemon's output \
+                 (>/dev/null 2>&1), which otherwise keeps a logger such as tee alive"
             ));
         } else if self.args.stop_leftovers {
             self.detail(&stopped);

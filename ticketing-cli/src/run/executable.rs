@@ -17,6 +17,9 @@ use crate::exit::{Failure, NOT_EXECUTABLE, NOT_FOUND};
 /// The number of bytes of a `#!` line that the kernel reads.
 const LONGEST_FIRST_LINE: u64 = 256;
 
+/// The interpreters that reject several options in one argument. Others, such as Perl, split it.
+const SHELLS: [&str; 3] = ["sh", "bash", "dash"];
+
 const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
 
 /// Fails if `command` certainly cannot start. It may fail to start even so, as a binary without its loader does.
@@ -31,10 +34,20 @@ pub(super) fn check_executable(command: &OsStr) -> Result<(), Failure> {
             ),
         ));
     }
-    // `#!/usr/bin/env NAME` searches for the real interpreter.
     let words = interpreter_line(&file);
-    let [env, name] = &words[..] else { return Ok(()) };
-    if !Path::new(env).ends_with("env") || is_split_option(name.as_bytes()) {
+    let [interpreter, name] = &words[..] else { return Ok(()) };
+    let interpreter = Path::new(interpreter);
+    if SHELLS.iter().any(|shell| interpreter.ends_with(shell)) && name.as_bytes().iter().any(is_blank) {
+        return Err(Failure::new(
+            NOT_EXECUTABLE,
+            format_args!(
+                "{script}: its `#!` line passes `{}` to the shell as one argument; use `set` in the script",
+                shown(name)
+            ),
+        ));
+    }
+    // `#!/usr/bin/env NAME` searches for the real interpreter.
+    if !interpreter.ends_with("env") || is_split_option(name.as_bytes()) {
         return Ok(());
     }
     let Err(error) = resolve(name) else { return Ok(()) };

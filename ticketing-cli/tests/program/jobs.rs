@@ -554,6 +554,7 @@ fn a_command_that_cannot_start_fails_without_using_its_number() {
         (jobs.executable("options", "#!/usr/bin/env -i\tsh \n"), 126, "as one argument"),
         (jobs.executable("variable", "#!/usr/bin/env A=1 sh\n"), 126, "as one argument"),
         (jobs.executable("marked", "\u{feff}#!/bin/sh\n"), 126, "byte order mark"),
+        (jobs.executable("strict", "#!/bin/sh -e -u\n"), 126, "to the shell as one argument"),
     ];
     for (count, (program, code, message)) in (1..).zip(cases) {
         assert_exit(

@@ -207,7 +207,8 @@ fn output_to_an_inherited_descriptor_keeps_its_log() {
         assert!(shell.current_dir(evidence.path("")).status().expect("a shell").success());
         evidence.read("log")
     };
-    for file in ["/dev/stdout", "/dev/stderr", "/dev/fd/2", "/proc/self/fd/1", "/dev/fd/3"] {
+    std::os::unix::fs::symlink("/dev/stderr", evidence.path("link")).expect("a link");
+    for file in ["/dev/stdout", "/dev/stderr", "/dev/fd/2", "/proc/self/fd/1", "/dev/fd/3", "link"] {
         let log = log_of(format!("run --report {file} k -- echo today"));
         assert!(
             log.starts_with("yesterday\ntoday\n{\"key\"") && log.ends_with("}\ntomorrow\n"),
