@@ -25,6 +25,7 @@ fn other_habits_get_their_equivalent_as_the_only_tip() {
         ("run k -c true", "sh -c COMMAND"),
         ("who --endpoints 127.0.0.1:5225 k", "use --server"),
         ("lock k true", "use `ticketing run KEY -- COMMAND`"),
+        ("serve --token-file secret", "use --secret-file"),
     ] {
         let (subcommand, rest) = line.split_once(' ').expect("two words");
         let output = ticketing(subcommand).args(rest.split(' ')).output().expect("it starts");
