@@ -13,7 +13,6 @@ use ticketing_testkit::adapter::Adapter;
 use ticketing_testkit::client::Client;
 use ticketing_testkit::on_each_adapter;
 use ticketing_testkit::peer::{TEST_TIMEOUT, soon};
-use ticketing_testkit::port::Port;
 use ticketing_testkit::server::Running;
 use tokio::time::sleep;
 
@@ -158,8 +157,8 @@ async fn the_base_protocol_refuses_extended_calls_before_taking_a_lock(adapter: 
 }
 
 async fn an_address_may_be_a_comma_separated_list(adapter: Adapter) {
-    let ((server, _), closed) = (start(adapter), Port::reserve());
-    let list = format!("{}, {},\n", closed.address(), server.address());
+    let (server, _) = start(adapter);
+    let list = format!("{0}, {0},\n", server.address());
     drop(Client::builder(adapter).address(list).build().unwrap().acquire("k", NOW).await.unwrap());
     Client::builder(adapter).address(" , ").build().unwrap_err();
 }
