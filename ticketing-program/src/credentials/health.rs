@@ -109,6 +109,7 @@ impl FileHealth {
     }
 
     /// Reads the files, unless another call is blocked on them, and logs a change of the verdict.
+    #[cfg_attr(not(feature = "admin"), expect(dead_code, reason = "only the admin API reports this"))]
     pub(crate) fn check(&self) {
         {
             // A check in progress may have read the files before the caller changed them.

@@ -19,6 +19,7 @@ pub struct StorageHealth {
 impl StorageHealth {
     /// Describes each file that cannot be written. Never blocks on the disk.
     #[must_use]
+    #[cfg_attr(not(feature = "admin"), expect(dead_code, reason = "only the admin API reports this"))]
     pub(crate) fn faults(&self) -> Vec<String> {
         let now = Instant::now();
         let tokens = self.tokens.fault(now).map(|why| format!("cannot save tokens and leases ({why})"));

@@ -46,7 +46,7 @@ mod normalize;
 
 #[cfg(feature = "tls")]
 mod client;
-#[cfg(feature = "tls")]
+#[cfg(feature = "pem")]
 #[doc(hidden)]
 pub mod pem;
 #[cfg(feature = "tls")]
