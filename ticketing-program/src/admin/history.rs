@@ -148,7 +148,7 @@ pub(super) fn lost_holds(history: History) -> EndedHolds {
         label: event.label,
         cause: event.outcome,
         // This response has whole seconds.
-        ended_at: format!("{}", event.ended_at.split('.').next().unwrap_or_default()),
+        ended_at: format!("{}Z", event.ended_at.split('.').next().unwrap_or_default()),
         held_seconds: event.seconds,
     });
     EndedHolds { ended: ended.collect(), known_since, warnings }
