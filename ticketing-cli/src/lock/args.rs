@@ -18,50 +18,44 @@ pub(crate) struct LockArgs {
 
     /// Let up to N clients hold the key together (semaphore)
     ///
-    /// N is 1 to 65535, and defaults to 1. Each holder gets a slot from 0 to N - 1. If clients disagree on the
-    /// limit, the lowest one among the holders applies.
+    /// N is 1 to 65535, and defaults to 1. Each holder gets a slot from 0 to N - 1.
     #[arg(long, value_name = "N", value_parser = limit, allow_negative_numbers = true, help_heading = "Lock")]
     pub(crate) limit: Option<Limit>,
 
     /// Share the key with other readers (read lock)
     ///
-    /// A writer uses an ordinary lock. Readers that arrive after a waiting writer queue behind it.
+    /// A writer uses an ordinary lock.
     #[arg(long, conflicts_with = "limit", help_heading = "Lock")]
     shared: bool,
 
     /// Maximum time to wait for the lock
     ///
-    /// At most 255 s, or 65535 s with renewal. Fractions are rounded up to whole seconds. If the server stops
-    /// responding, the client takes up to 10 s longer to get a definite result and cancel its request.
-    ///
-    /// All durations are in seconds or have a unit: 0.5, 30s, 2m, 1h30m. --timeout is an alias, as in flock.
+    /// At most 255 s, or 65535 s with renewal. All durations are in seconds or have a unit: 0.5, 30s, 2m,
+    /// 1h30m. --timeout is an alias, as in flock.
     #[arg(short, long, alias = "timeout", value_name = "SECS", default_value = "10", value_parser = seconds, help_heading = "Lock")]
     wait: Duration,
 
     /// Try once and fail if the lock is held
     ///
-    /// Allows 5 s in total to connect and receive a response. --nonblock and --nb are aliases, as in flock.
+    /// --nonblock and --nb are aliases, as in flock.
     #[arg(short, long, aliases = ["nonblock", "nb"], conflicts_with = "wait", help_heading = "Lock")]
     no_wait: bool,
 
-    /// Lease duration, 1 to 250 [default: 250, or 30 with renewal]
+    /// Lease duration, 1 to 250 [default: 30, or 250 without renewal]
     ///
     /// `run` renews a lease that is given here only with --renew or --max-hold, or for a job.
-    ///
-    /// On the base protocol, time spent waiting counts against the lease. To allow the full wait there, set
-    /// it higher than --wait plus --budget.
     #[arg(long, value_name = "SECS", value_parser = seconds, help_heading = "Lock")]
     pub(crate) lease: Option<Duration>,
 
     /// Holder name shown to operators [default: user, host and pid]
     ///
-    /// At most 128 bytes. An empty value sends no label. The default is omitted on the base protocol.
+    /// At most 128 bytes. An empty value sends no label.
     #[arg(long, value_name = "TEXT", help_heading = "Lock")]
     pub(crate) label: Option<String>,
 
     /// Do not use the extended protocol
     ///
-    /// Renewal, labels, sharing and multiple keys are then unavailable, and a failover can fail the acquire.
+    /// There is then no renewal, label, sharing or key set, and waiting uses up the lease.
     #[arg(long, help_heading = "Lock")]
     pub(crate) base_protocol: bool,
 }

@@ -146,9 +146,8 @@ Exit codes (for the first server that failed):
 pub(crate) struct ClientArgs {
     /// Server address as HOST:PORT [default: 127.0.0.1:5225]
     ///
-    /// For a cluster, list every node: repeat the option or separate the addresses with commas. Without
-    /// this option, the connection settings come from /etc/ticketing/client.toml or
-    /// ~/.config/ticketing/client.toml, if one exists.
+    /// For a cluster, list every node: repeat the option or use commas. Without this option, the settings
+    /// come from client.toml in /etc/ticketing or ~/.config/ticketing, if one exists.
     #[arg(
         short,
         long = "server",
@@ -161,9 +160,7 @@ pub(crate) struct ClientArgs {
 
     /// File containing the shared secret
     ///
-    /// Alternatively, set TICKETING_SECRET_FILE to the path or TICKETING_SECRET to the secret. The secret
-    /// itself is never accepted as an argument. One trailing newline (LF or CRLF) in the file is ignored;
-    /// TICKETING_SECRET is used exactly as given. The file is read again if a server refuses the secret.
+    /// Alternatively, set TICKETING_SECRET_FILE to the path or TICKETING_SECRET to the secret.
     #[arg(long, value_name = "FILE", help_heading = "Connection")]
     pub(crate) secret_file: Option<PathBuf>,
 
@@ -203,8 +200,7 @@ pub(crate) struct TlsArgs {
 
     /// Accept any certificate (insecure)
     ///
-    /// For testing only: an attacker on the network path can read all traffic and impersonate the server.
-    /// This option has no environment variable.
+    /// For testing only: anyone on the network path can impersonate the server.
     #[arg(long, conflicts_with = "tls_ca", help_heading = "TLS")]
     pub(crate) tls_dangerously_without_verification: bool,
 }

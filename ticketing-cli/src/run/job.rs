@@ -29,31 +29,20 @@ const LATEST_REPEAT: Duration = Duration::from_secs(600);
 pub(crate) struct OnceArgs {
     /// Run the command once for each occurrence of a cron expression
     ///
-    /// Pass the expression that triggers the job: five fields as in crontab and Kubernetes, such as '0 9,17 * * 1-5',
-    /// or @daily and its siblings. This is --once with the Unix time of the latest occurrence as the number, so a late
-    /// start or a retry counts for the occurrence that it follows. A start up to 10 s early belongs to the coming one.
-    /// Each job needs its own key.
+    /// Pass the expression that triggers the job, such as '0 9,17 * * 1-5' or @daily, and --zone. Each job
+    /// needs its own key.
     #[arg(long, value_name = "CRON", help_heading = "Once")]
     schedule: Option<Schedule>,
 
     /// Run the command unless number N or a higher one is done
     ///
-    /// N is 1 to 9007199254740991, such as the number of a deploy. It is recorded on the server when the command exits
-    /// with 0 without having been asked to stop. Otherwise the failure is recorded, N stays due, and the next caller
-    /// runs it. If N is already done, `ticketing run` exits with 0, and prints a line only if a higher number is
-    /// recorded; -v and --report show who did it and when.
-    ///
-    /// Implies --renew, and changes the default of --wait to 0. Needs an exclusive lock on one key, and a cluster or a
-    /// server with --state-dir.
+    /// N, such as the number of a deploy, is recorded when the command succeeds.
     #[arg(long, value_name = "N", allow_negative_numbers = true, help_heading = "Once")]
     once: Option<u64>,
 
     /// Run the command once in each PERIOD, such as 15m, 1d or 1w
     ///
-    /// This is --once with the start of the current period, in seconds, as the number. Periods of up to an hour follow
-    /// UTC. Longer ones follow the wall clock of --zone, and weeks start on Monday. A start up to 1 s early belongs to
-    /// the coming period. PERIOD must not exceed the shortest gap between two triggers, and changing it needs
-    /// `ticketing checkpoints forget`. For a job with a cron expression, use --schedule.
+    /// For an interval trigger. PERIOD must not exceed the shortest gap between two triggers.
     #[arg(long, value_name = "PERIOD", value_parser = period, help_heading = "Once")]
     once_per: Option<Duration>,
 
@@ -63,32 +52,26 @@ pub(crate) struct OnceArgs {
 
     /// Run the command even if its number is already done
     ///
-    /// Such a repeat runs under the lock, records no result, and exits with the command's code. A number that is due
-    /// runs and is recorded as usual.
+    /// Such a repeat runs under the lock, and records no result.
     #[arg(long, requires = "job", conflicts_with = "at_most_once", help_heading = "Once")]
     pub(super) force: bool,
 
     /// Report the job as overdue unless it succeeds again within DURATION
     ///
-    /// A duration such as 26h, or `never`. It counts from the moment at which a run is recorded. The default is
-    /// `never`, except with --schedule: the next occurrence, plus --wait, plus the longest of an hour, --max-hold and
-    /// twice this run's duration.
-    ///
-    /// It also silences the warnings about a trigger that comes 59 minutes or more after its occurrence.
+    /// Such as 26h, or `never`. By default, only --schedule sets a due time.
     #[arg(long, value_name = "DURATION", value_parser = expectation, requires = "job", help_heading = "Once")]
     expect_next: Option<Expectation>,
 
     /// The scheduler's time zone [default: TZ, or the system's]
     ///
-    /// An IANA name such as Europe/Berlin, for --schedule and --once-per. Use the same one on every host. --schedule
-    /// needs it unless the local zone is UTC, or no zone changes the schedule, as for '*/5 * * * *'.
+    /// An IANA name such as Europe/Berlin. Use the same one on every host. --schedule needs it unless the
+    /// local zone is UTC, or no zone changes the schedule.
     #[arg(long, value_name = "NAME", requires = "timed", conflicts_with = "once", help_heading = "Once")]
     zone: Option<String>,
 
     /// The time for which this run was scheduled [default: now]
     ///
-    /// Unix seconds, or RFC 3339 such as 2026-12-01T03:00:00Z. With --schedule or --once-per, it keeps a run that
-    /// starts late from counting as the next one.
+    /// Unix seconds or RFC 3339. It keeps a run that starts late from counting as the next one.
     #[arg(long, value_name = "TIME", value_parser = time, requires = "timed", conflicts_with = "once", help_heading = "Once")]
     pub(super) at: Option<SystemTime>,
 }
