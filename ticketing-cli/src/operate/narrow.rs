@@ -1,4 +1,10 @@
 //! The layout of a listing whose usual rows would wrap on the terminal. It puts the key and its holder first.
+//!
+//! At 80 columns, where a wide character counts twice, a listing takes more lines rather than drop these facts:
+//!
+//! - `locks list`: the key, the holder's label or address, the time held, and the number of waiters.
+//! - `locks history` and `locks recent`: the key, the label, the event, and its start or end.
+//! - `checkpoints list`: the key, the state, the last success, and the due time.
 
 use std::io::{self, IsTerminal as _};
 

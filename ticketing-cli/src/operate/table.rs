@@ -92,7 +92,7 @@ pub(super) fn short_line(hold: &Lock, widths: Widths) -> String {
 }
 
 /// Fits a row of `top`. A key that would hide the start of its holder takes the place of OLDEST, and is cut only if
-/// that is not enough.
+/// that is not enough. At 80 columns, a key of up to 40 characters is shown whole.
 fn short_row(times: &Times, key: &str, holder: &str, notes: &str, widths: Widths) -> String {
     let [held, left, waiters, oldest] = times;
     let key = EscapedKey(key).to_string();
