@@ -477,7 +477,9 @@ fn an_unsupported_signature_algorithm_is_named_by_the_server_and_the_client() {
         generate(&tls, &format!("set -- {digests}\n{script}"));
         let server = tls.serve(&[]);
         let ping = tls.ping(&server.address(), &[]);
-        eventually("the server logs its start", || tls.evidence.read("log").contains("clients are not authenticated"));
+        eventually("the server logs its start", || {
+            tls.evidence.read("log").contains("clients are not authenticated")
+        });
         let log = tls.evidence.read("log");
         assert_eq!(log.matches("signature algorithm").count(), usize::from(faulty.is_some()), "{log}");
         match faulty {
