@@ -37,7 +37,9 @@ struct DiskState {
     history: Vec<Change>,
     /// While the log is damaged, the number of changes that can still be read.
     intact: Option<usize>,
-    /// Whether a node has accepted a damaged log.
+    /// The number of changes that the node knows to be durable. An fsync may cover more than the node asked for.
+    acknowledged: usize,
+    /// Whether a node has accepted a log that lacks acknowledged changes.
     has_lost_changes: bool,
     /// The watermark in the page cache, and on the disk.
     watermark: u64,
@@ -93,6 +95,7 @@ impl Disk {
             pending: Vec::new(),
             history: Vec::new(),
             intact: None,
+            acknowledged: 0,
             has_lost_changes: false,
             watermark: 0,
             durable_watermark: 0,
@@ -240,7 +243,9 @@ impl DiskState {
         self.synced = Store::default();
         self.sync(intact);
         self.written = self.synced.clone();
-        (self.cached, self.intact, self.has_lost_changes) = (0, None, true);
+        self.cached = 0;
+        self.intact = None;
+        self.has_lost_changes |= intact < self.acknowledged;
     }
 
     fn count_write(&mut self) -> io::Result<()> {
@@ -357,7 +362,15 @@ impl Journal for OpenLog {
     }
 
     fn sync(&mut self, durable: Durable) -> io::Result<()> {
-        self.syncs.send(durable).map_err(|_| ErrorKind::BrokenPipe.into())
+        let disk = self.disk.clone();
+        let position = self.position() as usize;
+        let acknowledge: Durable = Box::new(move |outcome| {
+            if outcome.is_ok() {
+                disk.lock().acknowledged = position;
+            }
+            durable(outcome);
+        });
+        self.syncs.send(acknowledge).map_err(|_| ErrorKind::BrokenPipe.into())
     }
 }
 
