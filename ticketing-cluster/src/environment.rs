@@ -17,7 +17,7 @@ pub struct Environment {
     pub random: Arc<dyn Randomness>,
     /// Runs file I/O and long computations.
     pub blocking: Arc<dyn Blocking>,
-    /// Observes the state machine.
+    /// Observes the state machine and the elections.
     pub probe: Option<Arc<dyn Probe>>,
     /// Bytes of applied log that trigger a snapshot. The node waits for twice the size of the latest snapshot
     /// if that is larger, so the log stays proportional to the state and dominates the write volume.
@@ -39,13 +39,16 @@ pub trait Blocking: Send + Sync {
     fn spawn(&self, work: Box<dyn FnOnce() + Send>) -> BoxFuture<'static, ()>;
 }
 
-/// An observer of the state machine.
+/// An observer of the state machine and the elections.
 pub trait Probe: Send + Sync {
     /// Called after `record` is applied.
     fn applied(&self, record: &Record, holds: &Holds);
 
     /// Called after the state is loaded at startup or replaced by a snapshot.
     fn restored(&self, applied: Option<Place>, holds: &Holds);
+
+    /// Called when this node starts an election because a quorum often gets late replies from `leader`.
+    fn replacing_suspect(&self, leader: u64);
 }
 
 struct System;

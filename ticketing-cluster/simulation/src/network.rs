@@ -23,6 +23,11 @@ pub(crate) const STEP: Duration = Duration::from_millis(10);
 /// The minimum latency: one step, plus a margin for late timers.
 const MIN_LATENCY: Duration = Duration::from_millis(12);
 
+/// The delay of a lost packet's first retransmission, as on Linux. Each further one takes twice as long.
+const RETRANSMISSION_TIMEOUT: Duration = Duration::from_millis(200);
+/// The maximum number of times that one packet is lost.
+const MAX_LOSSES: u32 = 4;
+
 /// The largest segment on a limited link, and the largest write that passes a [`Defect`] for large packets, in
 /// bytes.
 pub(crate) const LARGEST_PACKET: usize = 1400;
@@ -50,6 +55,8 @@ struct NetState {
     defects: BTreeMap<u64, Defect>,
     /// The extra latency of each slow link.
     slow: BTreeMap<(u64, u64), Duration>,
+    /// The percentage of packets that each lossy link loses.
+    loss: BTreeMap<(u64, u64), u64>,
     /// The maximum random delay added to each packet.
     jitter: Duration,
     /// One-way latency between nodes.
@@ -148,6 +155,7 @@ impl Net {
             held_back: BTreeMap::new(),
             defects: BTreeMap::new(),
             slow: BTreeMap::new(),
+            loss: BTreeMap::new(),
             jitter,
             latency,
             bytes_per_second: None,
@@ -218,6 +226,15 @@ impl Net {
     /// Sets the extra latency of a link.
     pub(crate) fn slow_down(&self, from: u64, to: u64, by: Duration) {
         self.lock().slow.insert((from, to), by);
+    }
+
+    /// Sets or ends the packet loss of a link.
+    pub(crate) fn set_loss(&self, from: u64, to: u64, percent: Option<u64>) {
+        let loss = &mut self.lock().loss;
+        match percent {
+            Some(percent) => loss.insert((from, to), percent),
+            None => loss.remove(&(from, to)),
+        };
     }
 
     /// Sets or lifts the bandwidth limit between nodes.
@@ -476,7 +493,15 @@ impl NetState {
             return;
         }
         let to = &mut connection.sides[packet.side];
-        to.last_arrival = to.last_arrival.max(at + delay);
+        let mut arrival = at + delay;
+        // A packet that follows a lost one travels with its retransmission.
+        if let Some(&percent) = self.loss.get(&link)
+            && to.last_arrival <= arrival + self.jitter
+        {
+            let losses = (0..MAX_LOSSES).take_while(|_| self.random.chance(percent));
+            arrival += losses.map(|earlier| RETRANSMISSION_TIMEOUT * (1 << earlier)).sum::<Duration>();
+        }
+        to.last_arrival = to.last_arrival.max(arrival);
         self.sent += 1;
         self.in_flight.insert((link.1, to.last_arrival, self.sent), packet);
     }

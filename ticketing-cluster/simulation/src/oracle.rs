@@ -56,6 +56,13 @@ impl Probe for Observer {
     fn restored(&self, applied: Option<Place>, holds: &Holds) {
         with(|oracle| oracle.restored(applied, holds));
     }
+
+    fn replacing_suspect(&self, leader: u64) {
+        with(|oracle| {
+            oracle.tally.suspects += 1;
+            oracle.note(oracle.now(), format_args!("a follower campaigns against node {leader}"));
+        });
+    }
 }
 
 /// The observed state of a run.
@@ -93,6 +100,8 @@ pub(crate) struct Oracle {
     /// How long the next write of a grant blocks.
     pub(crate) grant_stall: Option<Duration>,
     pub(crate) keeps_order: bool,
+    /// When each term's first entry was applied, and the node that applied it first, which is that term's leader.
+    pub(crate) leaders: Vec<(Duration, u64)>,
     pub(crate) timelines: BTreeMap<u64, Timeline>,
     /// When each operation of a load was confirmed.
     pub(crate) confirmed: Vec<Duration>,
@@ -187,6 +196,11 @@ impl Oracle {
                 return self.fail(format_args!("entry {index} was applied out of order"));
             }
             let mut model = before.map_or_else(Model::default, |(_, (_, model))| model.clone());
+            if before.is_none_or(|(_, (last, _))| last.place.term != record.place.term)
+                && record.place.term > 0
+            {
+                self.leaders.push((now, host));
+            }
             self.check_durable(record.place);
             let effects = model.apply(record);
             self.note(now, format_args!("node {host} is the first to apply {index}: {effects:?}"));

@@ -84,6 +84,8 @@ pub enum Fault {
     BlockClients { node: u64, lasts: Duration },
     /// Adds latency from one node to another.
     SlowLink { from: u64, to: u64, by: Duration, lasts: Duration },
+    /// Loses packets from one node to another. Each stalls its connection until it is retransmitted.
+    Loss { from: u64, to: u64, percent: u64, lasts: Duration },
     /// Limits the bandwidth of every link between nodes.
     Throttle { bytes_per_second: u64, lasts: Duration },
     /// Adds this many bytes to the next log entries, as heavy load would.
@@ -287,7 +289,7 @@ impl Plan {
             _ => (0, 4),
         };
         let sync_time = Duration::from_millis(sync_time);
-        Self {
+        let mut plan = Self {
             seed,
             nodes,
             clients: random.between(2, 6),
@@ -306,11 +308,33 @@ impl Plan {
             send_buffer: random.pick(&[4 << 10, 16 << 10, 256 << 10]),
             min_window: random.pick(&[1, 2, Leader::MIN_WINDOW, Leader::MIN_WINDOW]),
             ..Self::quiet(calm_from)
+        };
+        if nodes > 1 && !has_leader_churn && random.chance(20) {
+            plan.begin_with_lossy_leader(random.pick(&[20, 30, 50]));
         }
+        plan
+    }
+
+    /// Gives the first leader a lossy link. The followers observe a leader for ten election timeouts before they replace
+    /// it, so the other faults are postponed until about then.
+    fn begin_with_lossy_leader(&mut self, percent: u64) {
+        let observation = 10 * self.election_timeout;
+        for (at, _) in &mut self.faults {
+            *at += observation;
+        }
+        self.calm_from += observation;
+        let losses = Fault::lossy_node(1, self.nodes, percent, 2 * observation);
+        self.faults.splice(..0, losses.map(|fault| (Duration::from_secs(1), fault)));
     }
 }
 
 impl Fault {
+    /// Returns the faults with which `node` loses packets from the other initial members, of which there are `nodes`.
+    pub fn lossy_node(node: u64, nodes: u64, percent: u64, lasts: Duration) -> impl Iterator<Item = Self> {
+        let others = (1..=nodes).filter(move |&from| from != node);
+        others.map(move |from| Self::Loss { from, to: node, percent, lasts })
+    }
+
     fn any(random: &mut Random, nodes: u64) -> Self {
         let node = random.between(1, nodes);
         let from = random.between(1, nodes);

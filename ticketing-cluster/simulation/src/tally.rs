@@ -40,6 +40,8 @@ pub struct Tally {
     pub expired_grants: u64,
     /// Leader epochs.
     pub leaderships: u64,
+    /// Elections that followers started because the leader often replied late.
+    pub suspects: u64,
     /// Snapshots that nodes loaded.
     pub snapshots: u64,
     /// Process exits, including clean ones.
@@ -86,6 +88,7 @@ impl AddAssign for Tally {
         self.unknown += other.unknown;
         self.expired_grants += other.expired_grants;
         self.leaderships += other.leaderships;
+        self.suspects += other.suspects;
         self.snapshots += other.snapshots;
         self.crashes += other.crashes;
         self.unsynced_restarts += other.unsynced_restarts;

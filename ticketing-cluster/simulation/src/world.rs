@@ -39,6 +39,8 @@ pub struct Report {
     pub tally: Tally,
     /// The timelines, keyed by client number or by index in [`Plan::jobs`]. Those of [`Plan::http_jobs`] come last.
     pub timelines: BTreeMap<u64, Timeline>,
+    /// The leader of each term that committed an entry, and the time of its first commit.
+    pub leaders: Vec<(Duration, u64)>,
     /// The operations of [`Plan::loads`] that were confirmed in each second of the run.
     pub confirmed: Vec<u32>,
     /// The number of failed acquires and lost holds of those loads, by cause.
@@ -86,6 +88,7 @@ struct Running {
 enum Recovery {
     Heal(u64, u64),
     SpeedUp(u64, u64),
+    EndLoss(u64, u64),
     Unthrottle,
     FastDisk(u64),
     EmptyDisk(u64),
@@ -132,6 +135,7 @@ pub fn run(plan: &Plan, is_traced: bool) -> Report {
             violation: oracle.violation.take(),
             tally: oracle.tally,
             timelines: std::mem::take(&mut oracle.timelines),
+            leaders: std::mem::take(&mut oracle.leaders),
             confirmed,
             failures: std::mem::take(&mut oracle.failures),
             trace: oracle.trace,
@@ -366,6 +370,10 @@ impl World {
                 self.net.slow_down(from, to, by);
                 self.recoveries.push((self.now + lasts, Recovery::SpeedUp(from, to)));
             }
+            Fault::Loss { from, to, percent, lasts } => {
+                self.net.set_loss(from, to, Some(percent));
+                self.recoveries.push((self.now + lasts, Recovery::EndLoss(from, to)));
+            }
             Fault::Throttle { bytes_per_second, lasts } => {
                 self.net.throttle(self.now, Some(bytes_per_second));
                 self.recoveries.push((self.now + lasts, Recovery::Unthrottle));
@@ -478,6 +486,7 @@ impl World {
                     }
                 }
                 Recovery::SpeedUp(from, to) => self.net.slow_down(from, to, Duration::ZERO),
+                Recovery::EndLoss(from, to) => self.net.set_loss(from, to, None),
                 Recovery::Unthrottle => self.net.throttle(now, self.plan.bytes_per_second),
                 Recovery::FastDisk(node) => self.disks[&node].set_sync_time(self.plan.sync_time.clone()),
                 Recovery::EmptyDisk(node) => self.disks[&node].set_full(false),

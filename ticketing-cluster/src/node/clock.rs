@@ -41,10 +41,11 @@ impl NodeContext {
         }
     }
 
-    /// Compares this node's clock with a peer's, and discounts what it has gained on the leader's.
-    pub(super) async fn compare_clocks(&self, id: u64, link: &Link, is_leader: bool) {
+    /// Compares this node's clock with a peer's, and discounts what it has gained on the leader's. Returns
+    /// whether the peer replied.
+    pub(super) async fn compare_clocks(&self, id: u64, link: &Link, is_leader: bool) -> bool {
         let query = self.peer_time().start_query();
-        let Ok(Response::Clock(reading)) = link.call(Request::Clock).await else { return };
+        let Ok(Response::Clock(reading)) = link.call(Request::Clock).await else { return false };
         self.peer_time().record(id, query, reading);
         let mut drifts = self.drifts.lock();
         let drift = drifts.entry(id).or_insert_with(|| Drift::new(reading));
@@ -60,5 +61,6 @@ impl NodeContext {
         if drifts.iter().filter(|(peer, drift)| drift.warning(**peer).is_some()).count() >= 2 {
             self.connector.resignation.defer();
         }
+        true
     }
 }

@@ -17,7 +17,7 @@ use super::role::Role;
 use super::timers::Timing;
 use crate::log::Log;
 use crate::order::{CertificateExpiry, Report};
-use crate::peer::{CONNECT_ROUND_TRIPS, PeerConnector, Request, Response, timeout_error};
+use crate::peer::{CONNECT_ROUND_TRIPS, Failover, PeerConnector, Request, Response, timeout_error};
 use crate::raft_types::TypeConfig;
 use crate::state::{StateMachine, StateView};
 
@@ -32,6 +32,7 @@ pub(super) struct NodeContext {
     /// The checkpoints that a new cluster starts with.
     pub(super) seed: Arc<Checkpoints>,
     pub(super) connector: Arc<PeerConnector>,
+    pub(super) failover: Arc<Failover>,
     pub(super) proposals: Arc<Proposals>,
     pub(super) role: watch::Receiver<Role>,
     /// Notified after each change of `role`. Unlike that channel, it wakes many tasks in a reproducible order.

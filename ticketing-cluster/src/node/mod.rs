@@ -23,6 +23,7 @@ mod seed;
 mod simulated_tests;
 mod stall;
 mod status;
+mod suspicion;
 #[cfg(test)]
 mod tests;
 mod timers;
@@ -60,8 +61,8 @@ use crate::log::Closed;
 use crate::opened::Opened;
 use crate::order::MembersError;
 use crate::peer::{
-    AdminHandler, Candidate, Confirmed, HandshakeContext, Identity, LeaderContact, PeerConnector, Remotes,
-    Service,
+    AdminHandler, Candidate, Confirmed, Failover, HandshakeContext, Identity, LeaderContact, PeerConnector,
+    Remotes, Service,
 };
 use crate::record::Member;
 use crate::runtime;
@@ -178,10 +179,19 @@ impl Node {
         let (role, role_receiver) = watch::channel(Role::NoLeader);
         let (transfer_sender, transfer_requests) = mpsc::channel(1);
         let leaders_seen = Arc::default();
+        let probe = config.environment.probe.clone();
+        let failover = Arc::new(Failover::new(
+            raft.clone(),
+            Arc::clone(&connector),
+            log.clone(),
+            probe,
+            timing.hold_for_candidate(),
+        ));
         let context = Arc::new(NodeContext {
             raft: raft.clone(),
             state: state.clone(),
             connector: Arc::clone(&connector),
+            failover: Arc::clone(&failover),
             started_empty: members.nodes().next().is_none(),
             seed: Arc::clone(&config.checkpoints),
             proposals: Arc::clone(&proposals),
@@ -227,6 +237,7 @@ impl Node {
             connector: Arc::clone(&connector),
             raft: raft.clone(),
             candidate: Arc::clone(&candidate),
+            failover,
             leader_contact: Arc::clone(&leader_contact),
             log: log.clone(),
             confirmed: Confirmed::default(),
@@ -245,6 +256,7 @@ impl Node {
                 tokio::join!(
                     context.complete_changes(),
                     context.monitor_peers(),
+                    context.failover.replace_suspects(),
                     context.raise_level(),
                     context.bound_log(),
                     context.log_expiry(),

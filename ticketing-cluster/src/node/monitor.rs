@@ -1,15 +1,18 @@
-//! Keeps in contact with every member, to measure round trips and clock drift, and to learn hold ages.
+//! Keeps in contact with every member, to measure round trips and clock drift, to learn hold ages, and to notice a
+//! leader on a bad link.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use futures_util::future::{join_all, pending};
+use futures_util::future::{join, join_all, pending};
 use openraft::async_runtime::watch::WatchReceiver as _;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
 
 use super::changes::ServerChanges;
 use super::context::NodeContext;
+use super::suspicion::Suspicion;
 use crate::peer::{Link, Request, Response};
 use crate::state::Observation;
 
@@ -34,18 +37,20 @@ impl NodeContext {
         if vote.term > 0 && vote.voted_for == *self.raft.node_id() {
             sleep(SUCCESSION_DELAY).await;
         }
-        let mut probes = BTreeMap::<u64, Probe>::new();
+        let mut peers = BTreeMap::<u64, Peer>::new();
+        let mut warned = BTreeMap::<u64, Option<Instant>>::new();
+        let mut suspicion = Suspicion::default();
         loop {
-            for &id in probes.keys() {
+            for &id in peers.keys() {
                 self.state.ages().forget(id);
             }
-            let renewed = self.links().into_iter().map(|(id, link)| {
-                (id, Probe { link, warned: probes.get(&id).and_then(|probe| probe.warned) })
-            });
-            probes = renewed.collect();
-            self.peer_time().has_peers = !probes.is_empty();
+            self.failover.set_suspect(None);
+            peers = self.links().into_iter().map(|(id, link)| (id, Peer::new(link))).collect();
+            warned = peers.keys().map(|&id| (id, warned.get(&id).copied().flatten())).collect();
+            self.peer_time().has_peers = !peers.is_empty();
             let probing = async {
-                join_all(probes.iter_mut().map(|(&id, probe)| self.probe(id, probe))).await;
+                let probes = warned.iter_mut().map(|(&id, warned)| self.probe(id, &peers[&id], warned));
+                join(join_all(probes), self.compare_voters(&peers, &mut suspicion)).await;
                 pending::<()>().await;
             };
             // Starting over after a change of leader or membership also refreshes the hold ages.
@@ -57,7 +62,35 @@ impl NodeContext {
         }
     }
 
-    async fn probe(&self, id: u64, Probe { link, warned }: &mut Probe) {
+    /// Reads the clocks of all other voters at the same moment, round after round, and tells `suspicion` which of them
+    /// replied promptly. Returns immediately unless this node is a voter that follows a leader.
+    async fn compare_voters(&self, peers: &BTreeMap<u64, Peer>, suspicion: &mut Suspicion) {
+        let server = self.raft.server_metrics().borrow_watched().clone();
+        let Some(leader) = server.current_leader else { return };
+        suspicion.set_leader(leader);
+        let members = server.membership_config.membership();
+        let voters: BTreeSet<u64> = members.voter_ids().collect();
+        if leader == server.id || !voters.contains(&server.id) {
+            return;
+        }
+        let mut rounds = interval(self.timing.round_interval());
+        rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        loop {
+            rounds.tick().await;
+            let others = peers.iter().filter(|(id, _)| voters.contains(id));
+            let probes = others.map(|(&id, peer)| async move {
+                let within = self.timing.prompt_reply(peer.link.round_trip());
+                let probe = self.compare_clocks(id, &peer.link, peer.is_leader.load(Ordering::Relaxed));
+                (timeout(within, probe).await == Ok(true)).then_some(id)
+            });
+            let prompt = join_all(probes).await.into_iter().flatten().chain([server.id]).collect();
+            self.failover.set_suspect(suspicion.record(prompt, members.get_joint_config()));
+        }
+    }
+
+    /// Probes one peer. `warned` is when its link was last logged as slow.
+    async fn probe(&self, id: u64, peer: &Peer, warned: &mut Option<Instant>) {
+        let link = &peer.link;
         let mut learned_at = None;
         let mut is_leader = false;
         loop {
@@ -82,6 +115,7 @@ impl NodeContext {
             }
             // Only the peer itself knows that it has not been deposed.
             is_leader = matches!(&response, Ok(Ok(Response::Report(report))) if report.leader == Some(id));
+            peer.is_leader.store(is_leader, Ordering::Relaxed);
             if let Ok(Ok(Response::Report(report))) = response {
                 self.state.witness().add(Observation {
                     member: id,
@@ -94,7 +128,11 @@ impl NodeContext {
             if is_fresh && is_leader {
                 self.state.ages().trust(id);
             }
-            drop(timeout(PROBE_INTERVAL, self.compare_clocks(id, link, is_leader)).await);
+            // Between voters, the rounds of `compare_voters` usually supply the readings.
+            let has_reading = self.peer_time().has_reading(id, PROBE_INTERVAL);
+            if !has_reading {
+                drop(timeout(PROBE_INTERVAL, self.compare_clocks(id, link, is_leader)).await);
+            }
             if warned.is_none_or(|at| at.elapsed() >= WARNING_INTERVAL)
                 && let Some(warning) = self.timing.link_warning(id, link.round_trip())
             {
@@ -106,8 +144,14 @@ impl NodeContext {
     }
 }
 
-struct Probe {
+struct Peer {
     link: Arc<Link>,
-    /// When the link was last logged as slow.
-    warned: Option<Instant>,
+    /// Whether the peer's last report said that it is the leader.
+    is_leader: AtomicBool,
+}
+
+impl Peer {
+    const fn new(link: Arc<Link>) -> Self {
+        Self { link, is_leader: AtomicBool::new(false) }
+    }
 }

@@ -51,6 +51,11 @@ impl PeerTime {
         self.samples.insert(peer, Sample { sent: query.sent, reading, confirmed });
     }
 
+    /// Returns whether `peer` has answered a query that was sent `within` this time.
+    pub(super) fn has_reading(&self, peer: u64, within: Duration) -> bool {
+        self.samples.get(&peer).is_some_and(|sample| sample.sent.elapsed() < within)
+    }
+
     /// See [`NodeHandle::peer_time`](super::NodeHandle::peer_time).
     pub(super) fn bounds(&self) -> Option<RangeInclusive<Duration>> {
         let recent = self.samples.values().filter(|sample| sample.sent.elapsed() <= MAX_AGE);

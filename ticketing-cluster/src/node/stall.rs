@@ -5,9 +5,6 @@
 //! leader resigns by falling silent for a few election timeouts. If no other node can win, the term does not
 //! change and replication continues afterwards, so a needless resignation costs little.
 //!
-//! On a lossy link, a leader commits some batches in epochs that are too short to serve its clients. It resigns too
-//! once a hold has expired, unless it grants or renews regularly, or another leader is unlikely to do better.
-//!
 //! A new leader also applies nothing while it copies the holds, and resigning discards the copy. A node that is slow
 //! to copy therefore resigns only once. If it is elected again before another leader has issued a token, it
 //! finishes the copy.
@@ -53,12 +50,8 @@ impl NodeContext {
     }
 
     fn observe(&self, now: Duration, limits: &Limits) -> Observation {
-        let expiries = self.state.expiries();
         let leader = self.replaceable_term().map(|term| self.observe_leader(term, limits));
-        // The counter is read after the flag of a committed batch, so that it includes that batch's tokens.
-        let last_token = self.state.last_given();
-        let is_following = matches!(*self.role.borrow(), Role::Following { .. });
-        Observation { now, expiries, last_token, is_following, leader }
+        Observation { now, last_token: self.state.last_given(), leader }
     }
 
     fn observe_leader(&self, term: u64, limits: &Limits) -> Leader {
@@ -89,10 +82,6 @@ impl NodeContext {
                 );
                 return;
             }
-            Cause::ShortEpochs => (
-                "every leader epoch has ended early",
-                "check this node's link to the other nodes for packet loss and delay, and its CPU",
-            ),
             Cause::Stuck if self.has_quorum() => (
                 "heartbeats reach a quorum, but entries have not committed in time",
                 "check name resolution, the firewall and the MTU on this node, and the other nodes' disks",

@@ -46,6 +46,28 @@ impl Timing {
         self.0 * 6
     }
 
+    /// The time between two rounds in which a follower probes the other voters.
+    pub(super) fn round_interval(self) -> Duration {
+        self.0 / 2
+    }
+
+    /// How long the reply to such a probe may take on a link with this `round_trip`. A later reply was
+    /// retransmitted or queued, or the link is too slow for this election timeout.
+    pub(super) fn prompt_reply(self, round_trip: Duration) -> Duration {
+        (round_trip + self.0 / 6).min(self.max_round_trip())
+    }
+
+    /// How long a follower holds back the entries of a slow leader, so that a candidate can request its vote.
+    pub(super) fn hold_for_candidate(self) -> Duration {
+        self.0 / 2
+    }
+
+    /// One heartbeat is in flight at a time, so the lease must cover two round trips and a heartbeat
+    /// interval.
+    fn max_round_trip(self) -> Duration {
+        self.0 / 3
+    }
+
     fn heartbeat(self) -> Duration {
         self.0 / 8
     }
@@ -60,10 +82,8 @@ impl Timing {
         phase % 2 == 1
     }
 
-    /// One heartbeat is in flight at a time, so the lease must cover two round trips and a heartbeat
-    /// interval.
     pub(super) fn link_warning(self, peer: u64, round_trip: Duration) -> Option<String> {
-        let limit = self.0 / 3;
+        let limit = self.max_round_trip();
         (round_trip > limit).then(|| {
             format!(
                 "slow peer link: the round trip to node {peer} takes {} ms, but election-timeout = {} allows {} ms; set \

@@ -1,5 +1,10 @@
-//! Fast failover. When the leader's process exits, its connections close, so followers need not wait for the
-//! election timeout.
+//! Elections that do not wait for the election timeout, because a quorum has lost the leader.
+//!
+//! A follower has lost the leader if the leader's connections have closed, as they do when its process exits, or
+//! while the leader is a [`Suspect`].
+//!
+//! A suspect is running and keeps appending, so a candidate's log would fall behind the voters' before they vote. A
+//! follower that a candidate has asked about its own suspect therefore holds back the suspect's entries for a moment.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -11,17 +16,19 @@ use futures_util::stream::FuturesUnordered;
 use openraft::Raft;
 use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::raft::TransferLeaderRequest;
-use tokio::time::{sleep, timeout};
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-use super::link::{CONNECT_ROUND_TRIPS, PeerConnector};
+use super::link::{CONNECT_ROUND_TRIPS, Link, PeerConnector};
 use super::message::{Request, Response};
+use crate::environment::Probe;
 use crate::log::Log;
-use crate::raft_types::TypeConfig;
+use crate::raft_types::{RaftVote, TypeConfig};
 use crate::record::Place;
 use crate::state::StateMachine;
 
-/// How long the first follower waits after losing the leader's connections. Each further follower waits this
-/// much longer, because simultaneous candidates would split the vote.
+/// How long the first follower waits after losing the leader. Each further follower waits this much longer,
+/// because simultaneous candidates would split the vote.
 const TURN: Duration = Duration::from_millis(50);
 /// The number of times that a follower asks whether the others have also lost the leader. Some notice later
 /// than others, and busy ones respond late, so the timeout grows with each round. The rounds are ten turns
@@ -47,69 +54,180 @@ impl IncomingPeers {
         }
     }
 
-    pub(super) fn contains(&self, id: u64) -> bool {
+    fn contains(&self, id: u64) -> bool {
         self.0.lock().expect("not poisoned").contains_key(&id)
     }
 }
 
-/// Returns the last entry in this node's log.
-pub(super) fn last_entry(raft: &Raft<TypeConfig, StateMachine>) -> Option<Place> {
-    raft.data_metrics().borrow_watched().last_log.map(Into::into)
+/// A leader that this follower reaches much worse than a quorum of the other voters.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct Suspect {
+    pub(crate) leader: u64,
+    /// How many of the last `probes` probes the leader answered late.
+    pub(crate) late_replies: usize,
+    pub(crate) probes: usize,
 }
 
-/// Handles the close of a connection from `leader`. Starts an election if that node was the leader and a
-/// quorum has lost it.
-///
-/// Followers take turns, and one campaigns only if a quorum would vote for it: a failed campaign would waste
-/// the term and delay a better candidate. A leader that only a minority has lost stays in place.
-pub(super) async fn handle_disconnect(
-    raft: &Raft<TypeConfig, StateMachine>,
-    connector: &Arc<PeerConnector>,
-    callers: &IncomingPeers,
-    log: &Log,
-    leader: u64,
-) {
-    let seen = raft.server_metrics().borrow_watched().clone();
-    let is_leader_lost = || {
-        let leads = raft.server_metrics().borrow_watched().current_leader;
-        leads == Some(leader) && !callers.contains(leader)
-    };
-    let members = seen.membership_config.membership();
-    let voters: Vec<u64> = members.voter_ids().filter(|&id| id != leader).collect();
-    let Some(rank) = voters.iter().position(|&id| id == seen.id).filter(|_| is_leader_lost()) else { return };
-    let rank = rank + if connector.resignation.is_recent() { voters.len() } else { 0 };
-    let rank = u32::try_from(rank).unwrap_or(u32::MAX - 1);
-    // A leader that is still running needs time to reconnect.
-    let round_trip = connector.longest_round_trip();
-    let turn = (TURN + CONNECT_ROUND_TRIPS * round_trip) * (1 + rank);
-    // An earlier candidate requests votes only after it has synced its own, which may wait for another fsync. Half a
-    // turn covers that on a fast disk. The election timer still runs, and so bounds the delay.
-    let disk_delay = (2 * log.sync_latency()).saturating_sub(TURN / 2);
-    let mut pause = turn + rank * disk_delay;
-    for round in 1..=ROUNDS {
-        sleep(pause).await;
-        pause = 10 * turn;
+/// Tracks whether this node has lost the leader, and starts an election if a quorum has.
+pub(crate) struct Failover {
+    raft: Raft<TypeConfig, StateMachine>,
+    connector: Arc<PeerConnector>,
+    log: Log,
+    probe: Option<Arc<dyn Probe>>,
+    pub(super) callers: IncomingPeers,
+    suspect: watch::Sender<Option<Suspect>>,
+    /// How long a suspect's entries are held back for a candidate.
+    hold: Duration,
+    /// The leader whose entries were last held back, and until when.
+    held_back: Mutex<Option<(u64, Instant)>>,
+}
+
+impl Failover {
+    pub(crate) fn new(
+        raft: Raft<TypeConfig, StateMachine>,
+        connector: Arc<PeerConnector>,
+        log: Log,
+        probe: Option<Arc<dyn Probe>>,
+        hold: Duration,
+    ) -> Self {
+        let callers = IncomingPeers::default();
+        Self {
+            raft,
+            connector,
+            log,
+            probe,
+            callers,
+            suspect: watch::Sender::default(),
+            hold,
+            held_back: Mutex::default(),
+        }
+    }
+
+    /// Sets or clears the suspect. Each call with a suspect leads to another attempt to replace it.
+    pub(crate) fn set_suspect(&self, suspect: Option<Suspect>) {
+        self.suspect.send_replace(suspect);
+    }
+
+    /// Tries to replace each suspect. Runs until it is dropped.
+    pub(crate) async fn replace_suspects(&self) {
+        let mut suspects = self.suspect.subscribe();
+        while suspects.changed().await.is_ok() {
+            let Some(suspect) = *suspects.borrow_and_update() else { continue };
+            self.replace_if_lost(suspect.leader).await;
+        }
+    }
+
+    /// Answers a candidate whose log ends at `last`. Returns whether this node has lost `leader` too, and would vote
+    /// for the candidate.
+    pub(super) fn confirm_loss(&self, leader: u64, last: Option<Place>) -> bool {
+        if self.suspicion_of(leader).is_some() {
+            *self.held_back.lock().expect("not poisoned") = Some((leader, Instant::now() + self.hold));
+        }
+        self.has_lost(leader) && last >= self.last_entry()
+    }
+
+    /// Waits until entries from `leader` may be appended.
+    pub(super) async fn admit_entries(&self, leader: u64) {
+        let held_back = *self.held_back.lock().expect("not poisoned");
+        if let Some((_, until)) = held_back.filter(|&(id, until)| id == leader && until > Instant::now()) {
+            sleep_until(until).await;
+        }
+    }
+
+    /// Starts an election if `leader` is the current leader and a quorum has lost it.
+    ///
+    /// Followers take turns, and one campaigns only if a quorum would vote for it: a failed campaign would waste
+    /// the term and delay a better candidate. A leader that only a minority has lost stays in place.
+    pub(super) async fn replace_if_lost(&self, leader: u64) {
+        let seen = self.raft.server_metrics().borrow_watched().clone();
+        let is_leader_lost = || {
+            let leads = self.raft.server_metrics().borrow_watched().current_leader;
+            leads == Some(leader) && self.has_lost(leader)
+        };
         if !is_leader_lost() {
             return;
         }
-        let others = voters.iter().filter(|&&id| id != seen.id).filter_map(|id| members.get_node(id));
-        let last = last_entry(raft);
-        let within = round * TURN + (CONNECT_ROUND_TRIPS + 2) * round_trip;
-        let queries = others.map(|other| {
-            timeout(within, connector.call(&other.peer_address, Request::LeaderLost { leader, last }, within))
-        });
+        let members = seen.membership_config.membership();
+        let voters: Vec<u64> = members.voter_ids().filter(|&id| id != leader).collect();
+        let Some(rank) = voters.iter().position(|&id| id == seen.id) else { return };
+        let rank = rank + if self.connector.resignation.is_recent() { voters.len() } else { 0 };
+        let rank = u32::try_from(rank).unwrap_or(u32::MAX - 1);
+        // A disconnected leader that is still running needs time to reconnect. A suspect's link does not matter.
+        let round_trips = self.connector.round_trips().into_iter();
+        let round_trips = round_trips.filter(|&(id, _)| self.suspicion_of(id).is_none());
+        let round_trip = round_trips.map(|(_, time)| time).max().unwrap_or_default();
+        let turn = (TURN + CONNECT_ROUND_TRIPS * round_trip) * (1 + rank);
+        // An earlier candidate requests votes only after it has synced its own, which may wait for another fsync. Half
+        // a turn covers that on a fast disk. The election timer still runs, and so bounds the delay.
+        let disk_delay = (2 * self.log.sync_latency()).saturating_sub(TURN / 2);
+        let mut pause = turn + rank * disk_delay;
+        let others = members.nodes().filter(|&(id, _)| *id != seen.id && voters.contains(id));
+        let others: Vec<_> = others.map(|(&id, member)| self.connector.link(id, member)).collect();
+        let needed = members.voter_ids().count() / 2;
+        for round in 1..=ROUNDS {
+            sleep(pause).await;
+            pause = 10 * turn;
+            if !is_leader_lost() {
+                return;
+            }
+            let within = round * TURN + (CONNECT_ROUND_TRIPS + 2) * round_trip;
+            let mut is_confirmed = self.ask(&others, needed, leader, within).await;
+            if !is_confirmed && self.suspicion_of(leader).is_some() {
+                // The others now hold back the suspect's entries, so this node's log may have caught up with theirs.
+                is_confirmed = self.ask(&others, needed, leader, within).await;
+            }
+            if is_confirmed && is_leader_lost() {
+                self.report_election(leader);
+                return self.campaign(seen.vote).await;
+            }
+        }
+    }
+
+    /// Returns whether `needed` of these voters confirm the loss of `leader` `within` this time.
+    async fn ask(&self, voters: &[Arc<Link>], needed: usize, leader: u64, within: Duration) -> bool {
+        let last = self.last_entry();
+        let queries =
+            voters.iter().map(|link| timeout(within, link.call(Request::LeaderLost { leader, last })));
         let queries: FuturesUnordered<_> = queries.collect();
         let confirmations =
-            queries.filter(|response| ready(matches!(response, Ok(Ok((_, Response::LeaderLost(true)))))));
-        let needed = members.voter_ids().count() / 2;
-        if confirmations.take(needed).count().await == needed && is_leader_lost() {
-            tracing::info!(leader, "the leader disconnected from a quorum; starting an election");
-            // Treat this as a leadership transfer, so that voters do not wait for the leader lease to expire.
-            let request = TransferLeaderRequest::new(seen.vote, seen.id, None);
-            if let Err(error) = raft.handle_transfer_leader(request).await {
-                tracing::debug!(%error, "cannot start an election because Raft has stopped");
-            }
-            return;
+            queries.filter(|response| ready(matches!(response, Ok(Ok(Response::LeaderLost(true))))));
+        confirmations.take(needed).count().await == needed
+    }
+
+    /// Campaigns as if the leader with this `vote` had transferred its role, so that voters do not wait for the
+    /// leader lease to expire.
+    pub(crate) async fn campaign(&self, vote: RaftVote) {
+        let request = TransferLeaderRequest::new(vote, *self.raft.node_id(), None);
+        match self.raft.handle_transfer_leader(request).await {
+            Ok(Ok(())) => {}
+            Ok(Err(error)) => tracing::info!(%error, "Raft rejected the start of the election"),
+            Err(error) => tracing::debug!(%error, "cannot start an election because Raft has stopped"),
         }
+    }
+
+    fn report_election(&self, leader: u64) {
+        let Some(Suspect { late_replies, probes, .. }) = self.suspicion_of(leader) else {
+            return tracing::info!(leader, "the leader disconnected from a quorum; starting an election");
+        };
+        tracing::warn!(
+            "slow leader: node {leader} answered {late_replies} of the last {probes} probes late, while a quorum of \
+             followers answered all in time; starting an election; check the link and the CPU of node {leader}"
+        );
+        if let Some(probe) = &self.probe {
+            probe.replacing_suspect(leader);
+        }
+    }
+
+    fn has_lost(&self, leader: u64) -> bool {
+        !self.callers.contains(leader) || self.suspicion_of(leader).is_some()
+    }
+
+    fn suspicion_of(&self, node: u64) -> Option<Suspect> {
+        self.suspect.borrow().filter(|suspect| suspect.leader == node)
+    }
+
+    /// Returns the last entry in this node's log.
+    fn last_entry(&self) -> Option<Place> {
+        self.raft.data_metrics().borrow_watched().last_log.map(Into::into)
     }
 }

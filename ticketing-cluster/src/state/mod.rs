@@ -71,8 +71,6 @@ struct Progress {
     applied_at: Instant,
     /// The last token issued, or the first token minus one.
     last_given: u64,
-    /// The number of expiries applied since the state was loaded.
-    expiries: u64,
     level: u16,
     /// The feature level in the latest snapshot.
     snapshot_level: u16,
@@ -232,11 +230,6 @@ impl StateView {
         self.progress().last_given
     }
 
-    /// Returns the number of expiries applied since the state was loaded.
-    pub(crate) fn expiries(&self) -> u64 {
-        self.progress().expiries
-    }
-
     /// Encodes a snapshot of the live state, unless that would block the Raft thread for too long.
     async fn encode_if_small(&self) -> Option<Bytes> {
         let _guard = self.apply_lock.lock().await;
@@ -288,7 +281,6 @@ impl StateView {
         let has_epoch = state.replica.leadership() > 0;
         let mut progress = self.progress();
         progress.reserve.update(state.replica.holds(), record.content.len());
-        progress.expiries = state.replica.expiries();
         drop(state);
         if (progress.level, progress.has_epoch) != (level, has_epoch) {
             progress.level = level;
@@ -380,7 +372,6 @@ impl Progress {
             applied,
             applied_at: Instant::now(),
             last_given,
-            expiries: replica.expiries(),
             level,
             snapshot_level: level,
             has_epoch: replica.leadership() > 0,

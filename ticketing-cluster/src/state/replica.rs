@@ -3,7 +3,7 @@
 use std::io;
 
 use ticketing_proto::id::Token;
-use ticketing_proto::lock::{self, Command, Holds, Malformed};
+use ticketing_proto::lock::{self, Holds, Malformed};
 
 use super::witness::Observer;
 use crate::record::{BASE_LEVEL, Change, check_level};
@@ -19,15 +19,13 @@ pub(crate) struct Replica {
     holds: Holds,
     /// The cluster's feature level.
     level: u16,
-    /// Counts the expiry commands, even those without an effect. Snapshots omit it, so it differs between nodes.
-    expiries: u64,
 }
 
 impl Replica {
     /// Creates the state of a cluster that has not had a leader yet.
     pub(crate) fn new(hash_seed: [u64; 2]) -> Self {
         let holds = Holds::new(first(1), hash_seed);
-        Self { leadership: 0, batches: 0, holds, level: BASE_LEVEL, expiries: 0 }
+        Self { leadership: 0, batches: 0, holds, level: BASE_LEVEL }
     }
 
     /// Restores the state from a snapshot's header fields and encoded holds.
@@ -39,7 +37,7 @@ impl Replica {
         hash_seed: [u64; 2],
     ) -> Result<Self, Malformed> {
         let holds = Holds::read(holds, hash_seed)?;
-        Ok(Self { leadership, batches, holds, level, expiries: 0 })
+        Ok(Self { leadership, batches, holds, level })
     }
 
     /// Applies a change, and returns whether it had an effect.
@@ -88,10 +86,6 @@ impl Replica {
                     if let Some(observer) = &mut observer {
                         observer.see(&self.holds, &command);
                     }
-                    if let lock::Change::Base(Command::Expire { .. }) | lock::Change::Expire { .. } = command
-                    {
-                        self.expiries += 1;
-                    }
                     self.holds.apply_change(&command);
                 }
                 self.batches += 1;
@@ -112,10 +106,6 @@ impl Replica {
         self.batches
     }
 
-    pub(crate) const fn expiries(&self) -> u64 {
-        self.expiries
-    }
-
     pub(crate) const fn holds(&self) -> &Holds {
         &self.holds
     }
@@ -129,7 +119,7 @@ fn first(token: u64) -> Token {
 mod tests {
     use ticketing_proto::key::KeyRef;
     use ticketing_proto::limits::LeaseSecs;
-    use ticketing_proto::lock::Keys;
+    use ticketing_proto::lock::{Command, Keys};
 
     use super::*;
 
@@ -160,20 +150,6 @@ mod tests {
         assert_eq!(apply(batch(2, 2, "c")), (false, 101, 2), "a batch of an earlier epoch");
         assert_eq!(apply(batch(7, 0, "c")), (true, 102, 3));
         assert_eq!(apply(lead(700, 500)), (true, 499, 3), "`least_token` raises the counter");
-    }
-
-    #[test]
-    fn expiries_of_new_and_renewed_holds_are_counted_but_releases_are_not() {
-        let keys = || Keys::one(KeyRef::new(b"a").unwrap());
-        let token = first(1);
-        let mut commands = Vec::new();
-        Command::Release { keys: keys(), token }.write(&mut commands);
-        Command::Expire { keys: keys(), token }.write(&mut commands);
-        lock::Change::Expire { keys: keys(), token, renewal: first(2) }.write(&mut commands);
-        let mut replica = Replica::new([1, 2]);
-        replica.apply(1, &Change::Lead { first_token: 1, least_token: 0 }).unwrap();
-        replica.apply(2, &Change::Batch { leadership: 1, number: 0, commands: commands.into() }).unwrap();
-        assert_eq!(replica.expiries(), 2);
     }
 
     #[test]

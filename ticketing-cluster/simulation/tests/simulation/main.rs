@@ -8,6 +8,7 @@
 //! | `SIM_SEED` | First seed of `many_seeds`, and the seed that `chosen_seed` traces (default 0) |
 //! | `SIM_LOG` | Makes `chosen_seed` and the scenarios print the nodes' logs too |
 
+mod bad_links;
 mod batch;
 mod checkpoints;
 mod defects;
@@ -96,6 +97,7 @@ fn many_seeds() {
             [total.grants / 8, total.expiries, total.unknown / 2, total.leaderships / 3, total.crashes];
         let least = least.into_iter().chain([5 * total.snapshots, total.transfers, 2 * total.member_changes]);
         let least = least.chain([total.renewals, total.resumes, total.refused_logs]);
+        assert!(total.suspects > 0, "no follower campaigned against a leader on a bad link: {total:#?}");
         assert!(least.min() >= Some(count), "the runs exercised too little: {total:#?}");
     }
 }

@@ -166,8 +166,7 @@ fn short_leases_are_kept_when_all_links_stall_together() {
     }
 }
 
-/// The quiet start looks like poor service, and an abandoned hold then expires. Only the epochs that outlast the proposal
-/// timeout keep the leader from resigning.
+/// Neither the quiet start nor the expiry of an abandoned hold is a reason for an election.
 #[test]
 fn short_leases_are_kept_after_a_quiet_start_when_all_links_stall_every_few_seconds() {
     for period in [4500, 5000, 5500, 6000] {

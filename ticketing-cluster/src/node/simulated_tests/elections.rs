@@ -1,4 +1,6 @@
-//! Leader changes on slow disks.
+//! Leader changes on slow disks, and an election that Raft rejects.
+
+use openraft::async_runtime::watch::WatchReceiver as _;
 
 use super::*;
 
@@ -51,4 +53,21 @@ async fn a_vote_may_take_longer_than_the_leader_lease() {
     for change in [Change::Exit, Change::Partition, Change::Transfer] {
         replace_leader(950 * MS, change).await;
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_campaign_against_an_earlier_leader_is_rejected_and_logged() {
+    let cluster = Cluster::start(2 * MS, MS, SECOND).await;
+    let (leader, _) = cluster.leader().await;
+    let earlier = leader.context.raft.server_metrics().borrow_watched().vote;
+    let second = leader.status().id % 3 + 1;
+    leader.transfer(second).await.unwrap();
+    cluster.serves().await;
+
+    let log = tempfile::NamedTempFile::new().unwrap();
+    let subscriber = tracing_subscriber::fmt().with_writer(log.reopen().unwrap()).finish();
+    let _logging = tracing::subscriber::set_default(subscriber);
+    cluster.nodes[&(second % 3 + 1)].context.failover.campaign(earlier).await;
+    let logged = std::fs::read_to_string(log.path()).unwrap();
+    assert!(logged.contains("Raft rejected the start of the election"), "{logged}");
 }

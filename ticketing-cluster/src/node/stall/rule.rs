@@ -1,8 +1,7 @@
 //! Decides when a leader resigns, from one observation per check.
 //!
-//! The rule counts two kinds of stall. A leader is [`Stuck`] while its entries do not commit in time. A leader with
-//! [`ShortEpochs`] does commit, but its epochs end before it can serve its clients. Both are counted in checks, so
-//! that a pause of this process is not blamed on replication.
+//! A leader is [`Stuck`] while its entries do not commit in time. That time is counted in checks, so that a pause of
+//! this process is not blamed on replication.
 
 use std::mem;
 use std::time::Duration;
@@ -26,15 +25,6 @@ pub(super) struct Limits {
     /// After this long without a quorum, the leader starts counting again. A partition counts as a stall until its
     /// connections time out, and voters that return after a long one need time to catch up.
     without_quorum: Duration,
-    /// A leader may resign after this much time in short epochs.
-    in_short_epochs: Duration,
-    /// A leader does not serve regularly if it goes this long without a grant or renewal.
-    unserved: Duration,
-    /// A node that is elected again within this time of resigning assumes that all links are bad. The time allows for
-    /// several other leaders' turns to resign.
-    prompt_return: Duration,
-    /// Such a node tolerates short epochs for this long after its resignation.
-    tolerance: Duration,
     /// A peer that is not connected counts as a possible successor for this long after its last reply.
     pub(super) peer_silence: Duration,
     /// The silence of a resignation if the other nodes are a quorum.
@@ -52,10 +42,6 @@ impl Limits {
             without_commit,
             without_batch: without_commit.saturating_mul(2),
             without_quorum: timing.resignation(),
-            in_short_epochs: without_commit.saturating_mul(2),
-            unserved: without_commit,
-            prompt_return: without_commit.saturating_mul(8),
-            tolerance: Duration::from_secs(600),
             peer_silence: without_commit,
             long_silence: timing.long_resignation(),
             short_silence: timing.resignation(),
@@ -68,12 +54,8 @@ impl Limits {
 pub(super) struct Observation {
     /// The time since the rule was created.
     pub(super) now: Duration,
-    /// The number of expiries that the node has applied.
-    pub(super) expiries: u64,
     /// The last value of the token counter, from which renewals take a number too.
     pub(super) last_token: u64,
-    /// Whether the node follows another leader.
-    pub(super) is_following: bool,
     /// Present if the node is the leader and the other voters are enough for a quorum.
     pub(super) leader: Option<Leader>,
 }
@@ -115,7 +97,6 @@ pub(super) enum Cause {
     Stuck,
     /// The leader is stuck while it copies the holds.
     SlowCopy,
-    ShortEpochs,
 }
 
 /// What a leader has achieved since its last check.
@@ -123,7 +104,6 @@ pub(super) enum Cause {
 struct Progress {
     /// Whether an entry of its term has committed, even if too late to serve.
     has_committed: bool,
-    has_issued_token: bool,
     epoch_age: Duration,
 }
 
@@ -146,46 +126,9 @@ impl Stuck {
     }
 }
 
-/// The count for a leader whose epochs end early.
-#[derive(Default)]
-struct ShortEpochs {
-    duration: Duration,
-    /// The part of `duration` since a grant or renewal last committed in time.
-    unserved: Duration,
-    /// Whether a hold has expired. If none has, `unserved` may only mean that no client was asking.
-    has_expiry: bool,
-}
-
-impl ShortEpochs {
-    fn count_check(&mut self) {
-        self.duration += CHECK_INTERVAL;
-        self.unserved += CHECK_INTERVAL;
-    }
-
-    /// Returns whether no pause between grants and renewals has reached the limit.
-    fn serves_regularly(&self, limits: &Limits) -> bool {
-        self.unserved < limits.unserved
-    }
-
-    fn is_over_limit(&self, limits: &Limits) -> bool {
-        self.duration >= limits.in_short_epochs && !self.serves_regularly(limits) && self.has_expiry
-    }
-}
-
-/// This node's last resignation.
-struct Resigned {
-    term: u64,
-    at: Duration,
-    /// Whether the node campaigns late only until another leader is elected. If all links are bad, the successors
-    /// resign too. Every follower would then campaign late, which prolongs the outage.
-    defers_until_replaced: bool,
-}
-
 /// The values of earlier observations, against which the rule measures [`Progress`].
 #[derive(Default)]
 struct Previous {
-    expiries: u64,
-    token: u64,
     applied: Option<u64>,
     epoch: Option<u64>,
     epoch_started: Duration,
@@ -198,10 +141,8 @@ impl Previous {
             self.epoch_started = seen.now;
         }
         let has_committed = leader.applied > self.applied;
-        let has_issued_token = seen.last_token > self.token;
         self.applied = leader.applied;
-        self.token = seen.last_token;
-        Progress { has_committed, has_issued_token, epoch_age: seen.now - self.epoch_started }
+        Progress { has_committed, epoch_age: seen.now - self.epoch_started }
     }
 }
 
@@ -210,8 +151,6 @@ pub(super) struct Rule {
     limits: Limits,
     previous: Previous,
     stuck: Stuck,
-    short_epochs: ShortEpochs,
-    resigned: Option<Resigned>,
     /// The end of the silence, if this node has resigned and is still the leader.
     silent_until: Option<Duration>,
     /// The last token at the time when this node resigned during a copy of the holds.
@@ -224,8 +163,6 @@ impl Rule {
             limits,
             previous: Previous::default(),
             stuck: Stuck::default(),
-            short_epochs: ShortEpochs::default(),
-            resigned: None,
             silent_until: None,
             copy_abandoned_at: None,
         }
@@ -233,25 +170,13 @@ impl Rule {
 
     /// Counts one check, and returns what to do, if anything. Call it every [`CHECK_INTERVAL`].
     pub(super) fn check(&mut self, seen: &Observation) -> Option<Action> {
-        self.short_epochs.has_expiry |= seen.expiries > self.previous.expiries;
-        self.previous.expiries = seen.expiries;
-        match &seen.leader {
-            Some(leader) => self.check_leader(seen, leader),
-            None => self.check_other_role(seen),
+        if let Some(leader) = &seen.leader {
+            return self.check_leader(seen, leader);
         }
-    }
-
-    fn check_other_role(&mut self, seen: &Observation) -> Option<Action> {
         self.clear_counts();
         self.silent_until = None;
         // A later token shows that a leader can serve.
         self.copy_abandoned_at.take_if(|token| *token != seen.last_token);
-        self.resigned.take_if(|last| seen.now - last.at > self.limits.prompt_return);
-        let resigned = self.resigned.as_mut()?;
-        if resigned.defers_until_replaced && seen.is_following {
-            resigned.defers_until_replaced = false;
-            return Some(Action::CampaignOnTime);
-        }
         None
     }
 
@@ -264,11 +189,10 @@ impl Rule {
         let is_lasting = progress.epoch_age > self.limits.lasting_epoch;
         if (progress.has_committed && is_lasting) || leader.has_committed_seeds {
             self.clear_counts();
-            self.resigned = None;
             return Some(Action::CampaignOnTime);
         }
         if leader.has_committed_batch {
-            self.count_batch(progress);
+            self.clear_counts();
         } else if !leader.reaches_quorum {
             self.count_lost_quorum();
         } else {
@@ -282,18 +206,7 @@ impl Rule {
             }
             self.count_delay(progress);
         }
-        let cause = self.cause_to_resign(seen.now, leader)?;
-        Some(self.resign(seen, leader, cause))
-    }
-
-    /// Counts a check in which a batch has committed in time.
-    fn count_batch(&mut self, progress: Progress) {
-        self.stuck = Stuck::default();
-        let is_regular = progress.has_issued_token && self.short_epochs.serves_regularly(&self.limits);
-        self.short_epochs.count_check();
-        if is_regular {
-            self.short_epochs.unserved = Duration::ZERO;
-        }
+        self.stuck.is_over_limit(&self.limits).then(|| self.resign(seen, leader))
     }
 
     /// Counts a check in which the heartbeats reach no quorum, and so prevent no election.
@@ -306,43 +219,20 @@ impl Rule {
 
     /// Counts a check in which the heartbeats reach a quorum, but no batch has committed in time.
     fn count_delay(&mut self, progress: Progress) {
-        self.short_epochs.count_check();
         self.stuck.since_batch += CHECK_INTERVAL;
         if !progress.has_committed {
             self.stuck.since_commit += CHECK_INTERVAL;
         }
     }
 
-    fn cause_to_resign(&self, now: Duration, leader: &Leader) -> Option<Cause> {
-        if self.stuck.is_over_limit(&self.limits) {
-            return Some(if leader.is_copying { Cause::SlowCopy } else { Cause::Stuck });
-        }
-        // Short epochs count even while no successor is in sight, because a bad link hides healthy peers at times.
-        let serves_badly = self.short_epochs.is_over_limit(&self.limits);
-        (serves_badly && self.may_have_better_successor(now, leader)).then_some(Cause::ShortEpochs)
-    }
-
-    /// Returns whether another leader may serve better than one with short epochs.
-    ///
-    /// A successor that needs this node for its quorum would use the same link. If this node has been elected again
-    /// soon after it resigned, the other nodes have had their turn.
-    fn may_have_better_successor(&self, now: Duration, leader: &Leader) -> bool {
-        let has_returned = |last: &Resigned| last.term < leader.term && now - last.at < self.limits.tolerance;
-        leader.others_are_quorum && !self.resigned.as_ref().is_some_and(has_returned)
-    }
-
-    fn resign(&mut self, seen: &Observation, leader: &Leader, cause: Cause) -> Action {
-        let stalled = match cause {
-            Cause::Stuck | Cause::SlowCopy => self.stuck.since_batch,
-            Cause::ShortEpochs => self.short_epochs.duration,
-        };
+    fn resign(&mut self, seen: &Observation, leader: &Leader) -> Action {
+        let cause = if leader.is_copying { Cause::SlowCopy } else { Cause::Stuck };
+        let stalled = self.stuck.since_batch;
         let silence =
             if leader.others_are_quorum { self.limits.long_silence } else { self.limits.short_silence };
         if cause == Cause::SlowCopy {
             self.copy_abandoned_at = Some(seen.last_token);
         }
-        let defers_until_replaced = cause == Cause::ShortEpochs;
-        self.resigned = Some(Resigned { term: leader.term, at: seen.now, defers_until_replaced });
         self.silent_until = Some(seen.now + silence);
         self.clear_counts();
         Action::Resign { term: leader.term, silence, cause, stalled }
@@ -350,6 +240,5 @@ impl Rule {
 
     fn clear_counts(&mut self) {
         self.stuck = Stuck::default();
-        self.short_epochs = ShortEpochs::default();
     }
 }

@@ -13,11 +13,9 @@ enum Step {
     Nothing(f64),
     /// The node is between epochs, and entries commit too late to serve.
     LateCommits(f64),
-    /// Each check finds a new epoch, in which a batch without a grant has committed.
+    /// Each check finds a new epoch, in which a batch has committed.
     Short(f64),
-    /// The same with a grant or renewal.
-    ShortWithGrants(f64),
-    /// One epoch, in which a batch without a grant commits at each check. It is of age 0 at its first check.
+    /// One epoch, in which a batch commits at each check. It is of age 0 at its first check.
     Epoch(f64),
     /// One epoch, in which nothing commits.
     IdleEpoch(f64),
@@ -26,13 +24,10 @@ enum Step {
     Copying(f64),
     /// The heartbeats reach no quorum.
     NoQuorum(f64),
-    /// The node follows another leader, so its next term is a later one.
+    /// The node is not the leader, so its next term is a later one.
     Following(f64),
-    /// The node is not the leader and knows none, so its next term is a later one.
-    Leaderless(f64),
     /// This process is paused, so time passes without a check.
     Paused(f64),
-    Expiry,
     /// Another leader issues a token.
     Token,
     /// Sets whether the other nodes are a quorum, as they are at first.
@@ -51,13 +46,7 @@ struct Player {
 impl Player {
     fn new() -> Self {
         let limits = Limits::new(Duration::from_secs(2), Timing::new(Duration::from_secs(1)));
-        let seen = Observation {
-            now: Duration::ZERO,
-            expiries: 0,
-            last_token: 0,
-            is_following: false,
-            leader: None,
-        };
+        let seen = Observation { now: Duration::ZERO, last_token: 0, leader: None };
         let leader = Leader {
             term: 1,
             epoch: None,
@@ -74,20 +63,11 @@ impl Player {
     fn play(&mut self, step: Step) {
         match step {
             Paused(seconds) => self.seen.now += Duration::from_secs_f64(seconds),
-            Expiry => self.seen.expiries += 1,
             Token => self.seen.last_token += 1,
             Successors(are_quorum) => self.leader.others_are_quorum = are_quorum,
-            Nothing(seconds)
-            | LateCommits(seconds)
-            | Short(seconds)
-            | ShortWithGrants(seconds)
-            | Epoch(seconds)
-            | IdleEpoch(seconds)
-            | Seeds(seconds)
-            | Copying(seconds)
-            | NoQuorum(seconds)
-            | Following(seconds)
-            | Leaderless(seconds) => {
+            Nothing(seconds) | LateCommits(seconds) | Short(seconds) | Epoch(seconds)
+            | IdleEpoch(seconds) | Seeds(seconds) | Copying(seconds) | NoQuorum(seconds)
+            | Following(seconds) => {
                 self.last_epoch += 1;
                 let end = self.seen.now + Duration::from_secs_f64(seconds);
                 while self.seen.now < end {
@@ -98,8 +78,8 @@ impl Player {
     }
 
     fn check(&mut self, step: Step) {
-        let is_leader = !matches!(step, Following(_) | Leaderless(_));
-        let has_batch = matches!(step, Short(_) | ShortWithGrants(_) | Epoch(_));
+        let is_leader = !matches!(step, Following(_));
+        let has_batch = matches!(step, Short(_) | Epoch(_));
         if !is_leader {
             self.leader.term += 1;
             self.leader.applied = None;
@@ -107,11 +87,8 @@ impl Player {
         if has_batch || matches!(step, LateCommits(_) | Seeds(_)) {
             self.leader.applied = Some(self.leader.applied.unwrap_or(0) + 1);
         }
-        if matches!(step, Short(_) | ShortWithGrants(_)) {
+        if matches!(step, Short(_)) {
             self.last_epoch += 1;
-        }
-        if matches!(step, ShortWithGrants(_)) {
-            self.seen.last_token += 1;
         }
         let is_in_epoch = has_batch || matches!(step, IdleEpoch(_));
         self.leader.epoch = is_in_epoch.then_some(self.last_epoch);
@@ -120,7 +97,6 @@ impl Player {
         self.leader.is_copying = matches!(step, Copying(_));
         self.leader.reaches_quorum = !matches!(step, NoQuorum(_));
         self.seen.now += CHECK_INTERVAL;
-        self.seen.is_following = matches!(step, Following(_));
         self.seen.leader = is_leader.then_some(self.leader);
         if let Some(action) = self.rule.check(&self.seen) {
             self.actions.push((self.seen.now.as_secs_f64(), action));
@@ -165,6 +141,7 @@ fn a_stuck_leader_resigns_after_6_s_without_a_commit_or_12_s_without_a_batch() {
         Cause::Stuck,
         &[
             (&[Epoch(60.0)], &[]),
+            (&[Short(60.0)], &[]),
             (&[Nothing(5.75)], &[]),
             (&[Nothing(6.0)], &[6.0]),
             (&[IdleEpoch(6.0)], &[6.0]),
@@ -192,13 +169,6 @@ fn a_lost_quorum_pauses_the_counts_and_clears_them_after_3_s() {
             (&[Nothing(5.0), NoQuorum(3.0), Nothing(6.0)], &[14.0]),
         ],
     );
-    assert_resignations(
-        Cause::ShortEpochs,
-        &[
-            (&[Expiry, Short(11.0), NoQuorum(2.75), Short(1.0)], &[14.75]),
-            (&[Expiry, Short(11.0), NoQuorum(3.0), Expiry, Short(12.0)], &[26.0]),
-        ],
-    );
 }
 
 #[test]
@@ -214,102 +184,15 @@ fn the_silence_is_half_as_long_if_the_quorum_needs_the_leader() {
 }
 
 #[test]
-fn a_resignation_reports_how_long_its_own_cause_has_lasted() {
-    let table: [(&[Step], Cause, u64); 2] = [
-        (&[Short(20.0), LateCommits(2.0), Nothing(6.0)], Cause::Stuck, 8),
-        (&[Short(19.75), Expiry, Short(0.25)], Cause::ShortEpochs, 20),
-    ];
-    for (steps, cause, seconds) in table {
-        let stalled = Duration::from_secs(seconds);
-        let resign = Action::Resign { term: 1, silence: Duration::from_secs(6), cause, stalled };
-        assert_eq!(times_of(resign, steps).len(), 1, "{steps:?}");
-    }
+fn a_resignation_reports_the_time_since_a_batch_committed() {
+    let stalled = Duration::from_secs(8);
+    let resign = Action::Resign { term: 1, silence: Duration::from_secs(6), cause: Cause::Stuck, stalled };
+    assert_eq!(times_of(resign, &[Short(20.0), LateCommits(2.0), Nothing(6.0)]), [28.0]);
 }
 
 #[test]
-fn a_leader_with_short_epochs_resigns_after_12_s() {
-    assert_resignations(
-        Cause::ShortEpochs,
-        &[
-            (&[Expiry, Short(11.75)], &[]),
-            (&[Expiry, Short(12.0)], &[12.0]),
-            (&[Expiry, Short(4.0), Nothing(4.0), LateCommits(4.0)], &[12.0]),
-            (&[Expiry, Short(11.0), Paused(60.0), Short(1.0)], &[72.0]),
-            (&[Expiry, Short(11.0), Following(1.0), Expiry, Short(12.0)], &[24.0]),
-        ],
-    );
-}
-
-#[test]
-fn an_epoch_that_outlasts_the_proposal_timeout_clears_the_count_of_short_epochs() {
-    assert_resignations(
-        Cause::ShortEpochs,
-        &[
-            (&[Expiry, Short(8.0), Epoch(2.25), Short(2.0)], &[12.0]),
-            (&[Expiry, Short(8.0), Epoch(2.5), Expiry, Short(12.0)], &[22.5]),
-        ],
-    );
-}
-
-#[test]
-fn a_leader_with_short_epochs_stays_while_it_serves_regularly() {
-    let grant = ShortWithGrants(0.25);
-    assert_resignations(
-        Cause::ShortEpochs,
-        &[
-            (&[Expiry, ShortWithGrants(60.0)], &[]),
-            (&[Expiry, Short(5.75), grant, Short(5.75), grant, Short(5.75), grant], &[]),
-            (&[Expiry, ShortWithGrants(20.0), Short(6.0)], &[26.0]),
-            // Later grants do not make up for one long pause.
-            (&[Expiry, Short(6.0), ShortWithGrants(6.0)], &[12.0]),
-        ],
-    );
-}
-
-#[test]
-fn a_leader_with_short_epochs_stays_until_a_hold_expires() {
-    assert_resignations(
-        Cause::ShortEpochs,
-        &[
-            (&[Short(60.0)], &[]),
-            (&[Short(60.0), Expiry, Short(1.0)], &[60.25]),
-            (&[Expiry, Epoch(10.0), Short(60.0)], &[]),
-            (&[Expiry, Following(1.0), Short(60.0)], &[]),
-        ],
-    );
-}
-
-#[test]
-fn a_leader_with_short_epochs_stays_while_the_quorum_needs_it() {
-    assert_resignations(
-        Cause::ShortEpochs,
-        &[
-            (&[Successors(false), Expiry, Short(60.0)], &[]),
-            (&[Successors(false), Expiry, Short(60.0), Successors(true), Short(1.0)], &[60.25]),
-        ],
-    );
-}
-
-#[test]
-fn a_leader_that_returns_within_48_s_tolerates_short_epochs_for_ten_minutes() {
-    assert_resignations(
-        Cause::ShortEpochs,
-        &[
-            (&[Expiry, Short(12.0), Following(48.0), Expiry, Short(551.75)], &[12.0]),
-            (&[Expiry, Short(12.0), Following(48.0), Expiry, Short(552.0)], &[12.0, 612.0]),
-            (&[Expiry, Short(12.0), Following(48.25), Expiry, Short(12.0)], &[12.0, 72.25]),
-            // A lasting epoch shows that not all links are bad.
-            (&[Expiry, Short(12.0), Following(10.0), Epoch(10.0), Expiry, Short(12.0)], &[12.0, 44.0]),
-            // No other node has had a turn, because the term is the same.
-            (&[Expiry, Short(12.0), Expiry, Short(20.0)], &[12.0, 29.75]),
-        ],
-    );
-}
-
-#[test]
-fn a_node_campaigns_on_time_again_after_a_lasting_epoch_or_if_it_resigned_only_for_short_epochs() {
-    let table: [(&[Step], &[f64]); 5] = [
-        (&[Expiry, Short(12.0), Leaderless(2.0), Following(10.0)], &[14.25]),
+fn a_node_campaigns_on_time_again_after_a_lasting_epoch() {
+    let table: [(&[Step], &[f64]); 4] = [
         (&[Nothing(6.0), Following(60.0)], &[]),
         (&[Nothing(6.0), Following(10.0), Epoch(2.25)], &[]),
         (&[Nothing(6.0), Following(10.0), Epoch(2.5)], &[18.5]),
@@ -336,9 +219,4 @@ fn an_abandoned_copy_excuses_only_a_later_copy() {
     assert_eq!(stuck_later, [(6.0, Cause::SlowCopy), (22.0, Cause::Stuck)]);
     let stuck_earlier = resignations(&[Nothing(6.0), Following(10.0), Copying(6.0)]);
     assert_eq!(stuck_earlier, [(6.0, Cause::Stuck), (22.0, Cause::SlowCopy)]);
-}
-
-#[test]
-fn a_leader_that_returns_after_being_stuck_also_tolerates_short_epochs() {
-    assert_eq!(resignations(&[Nothing(6.0), Following(10.0), Expiry, Short(60.0)]), [(6.0, Cause::Stuck)]);
 }

@@ -136,9 +136,19 @@ const CLUSTER: &[Mutant] = &[
         SEEDS,
         &[edit(
             "node/stall/rule.rs",
-            "self.cause_to_resign(seen.now, leader)?",
-            "self.cause_to_resign(seen.now, leader).filter(|_| !PLANTED)?",
+            "self.stuck.is_over_limit(&self.limits)",
+            "(!PLANTED && self.stuck.is_over_limit(&self.limits))",
         )],
+    ),
+    mutant(
+        "the followers never suspect a leader",
+        "bad_links::a_leader_on_a_lossy_link_is_replaced_and_no_hold_is_lost",
+        &[edit("node/suspicion.rs", "let is_suspect = ", "let is_suspect = !PLANTED && ")],
+    ),
+    mutant(
+        "the voters keep appending a suspect's entries during an election",
+        "bad_links::a_leader_that_keeps_appending_is_replaced_by_the_first_campaign",
+        &[edit("peer/failover.rs", "id == leader && until", "!PLANTED && id == leader && until")],
     ),
     in_core(
         "a base grant is sent after its lease has expired",
@@ -163,7 +173,7 @@ const CLUSTER: &[Mutant] = &[
         "the hold ages that a peer reported outlive its connection",
         "defects::successive_fast_clocks_do_not_confirm_each_other",
         &[
-            edit("node/monitor.rs", "in probes.keys() {", "in probes.keys().filter(|_| !PLANTED) {"),
+            edit("node/monitor.rs", "in peers.keys() {", "in peers.keys().filter(|_| !PLANTED) {"),
             edit(
                 "node/monitor.rs",
                 "if matches!(response, Ok(Err(_)))",
