@@ -1,4 +1,4 @@
-//! A TCP relay that adds latency, limits bandwidth, partitions nodes and injects random faults.
+//! A TCP relay that adds latency, emulates packet loss, limits bandwidth, partitions nodes and injects random faults.
 
 mod fault;
 
@@ -24,12 +24,18 @@ pub use fault::Fault;
 const NODE_ID_AT: usize = 4 + "ticketing peer".len() + 2 + 1 + "tests".len();
 /// How often a stalled connection checks whether it may continue.
 const POLL: Duration = Duration::from_millis(20);
+/// How long a lost packet delays its connection, as on Linux.
+const RETRANSMISSION_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// The link that all connections through one relay share.
 #[derive(Default)]
 pub struct Link {
     pub round_trip: Duration,
     pub bytes_per_second: Option<u32>,
+    /// The probability, below 1, that data or its retransmission is lost.
+    pub loss: f64,
+    /// Peer connections opened by these nodes have no latency and no loss.
+    pub spared: Vec<usize>,
     /// Bytes carried so far, in both directions.
     pub carried: usize,
     /// Peer connections opened by these nodes stall in both directions.
@@ -38,21 +44,28 @@ pub struct Link {
     pub refused: Option<usize>,
     /// Enables random faults, and is called with each one. Removing it also ends the current faults.
     pub on_fault: Option<Box<dyn FnMut(Fault) + Send>>,
-    /// Chooses the faults.
+    /// Chooses the faults and the losses.
     pub rng: Rng,
     busy_until: Option<Instant>,
 }
 
 impl Link {
-    /// Queues `len` bytes, and returns when they leave and when they arrive.
-    fn schedule(&mut self, len: usize) -> (Instant, Instant) {
+    /// Queues `len` bytes of a connection that `node` opened, and returns when they leave and when they arrive.
+    fn schedule(&mut self, len: usize, node: Option<usize>) -> (Instant, Instant) {
         self.carried += len;
         let mut leaves = Instant::now();
         if let Some(rate) = self.bytes_per_second {
             leaves = leaves.max(self.busy_until.unwrap_or(leaves)) + Duration::from_secs(len as u64) / rate;
             self.busy_until = Some(leaves);
         }
-        (leaves, leaves + self.round_trip / 2)
+        if node.is_some_and(|node| self.spared.contains(&node)) {
+            return (leaves, leaves);
+        }
+        let mut arrives = leaves + self.round_trip / 2;
+        while self.loss > 0.0 && self.rng.f64() < self.loss {
+            arrives += RETRANSMISSION_TIMEOUT;
+        }
+        (leaves, arrives)
     }
 }
 
@@ -171,7 +184,7 @@ impl Connection {
             if self.node.set(node).is_ok() && node.is_some() && node == self.link().refused {
                 return Err(io::ErrorKind::ConnectionRefused.into());
             }
-            let (leaves, arrives) = self.link().schedule(len);
+            let (leaves, arrives) = self.link().schedule(len, self.node.get().copied().flatten());
             sender.send((arrives, buffer[..len].to_vec())).await.map_err(io::Error::other)?;
             if leaves > Instant::now() {
                 sleep_until(leaves).await;

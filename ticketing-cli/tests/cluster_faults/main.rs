@@ -21,4 +21,5 @@ mod listings;
 mod network;
 mod restarts;
 mod secrets;
+mod steady_leaders;
 mod upgrade;
