@@ -28,8 +28,8 @@ const COMPLETION_TIMEOUT: Duration = Duration::from_secs(240);
 /// The interval between leadership transfers if [`Plan::has_leader_churn`] is set.
 const CHURN_INTERVAL: Duration = Duration::from_secs(1);
 /// How long the other nodes have to replace a leader with a defect, which may first show long after the
-/// faults end.
-const LEADER_REPLACEMENT_TIME: Duration = Duration::from_secs(10);
+/// faults end. They get three election timeouts more: two for the proposal timeout, and one for the election.
+const LEADER_REPLACEMENT_TIME: Duration = Duration::from_secs(7);
 
 /// The result of a run.
 #[derive(Clone, Debug)]
@@ -432,7 +432,9 @@ impl World {
             }
             Fault::Defect { node, defect } => {
                 self.net.add_defect(node, defect);
-                oracle::with(|oracle| oracle.slack += LEADER_REPLACEMENT_TIME);
+                oracle::with(|oracle| {
+                    oracle.slack += LEADER_REPLACEMENT_TIME + 3 * self.plan.election_timeout
+                });
             }
             Fault::Transfer { to } => self.operator.request_transfer(to),
             Fault::AddVoter => self.add_node(None),
