@@ -173,3 +173,15 @@ impl Content {
         }
     }
 }
+
+/// Asserts that this build decodes the lock commands of an entry, and encodes them identically.
+#[cfg(test)]
+pub(crate) fn assert_commands_round_trip(record: &Record) {
+    let Content::Change(Change::Batch { commands, .. }) = &record.content else { return };
+    let mut rest = &commands[..];
+    let mut encoded = Vec::new();
+    while !rest.is_empty() {
+        ticketing_proto::lock::Change::read(&mut rest).unwrap().write(&mut encoded);
+    }
+    assert_eq!(encoded, *commands);
+}

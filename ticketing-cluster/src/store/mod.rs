@@ -1,7 +1,7 @@
 //! Opens and validates a node's persistent state: the Raft log, its watermark and the latest snapshot.
 
 #[cfg(test)]
-pub(crate) mod tests;
+mod tests;
 
 use std::fs::DirBuilder;
 use std::io::{self, ErrorKind};

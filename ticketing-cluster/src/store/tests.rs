@@ -310,17 +310,6 @@ fn fixture(name: &str) -> TempDir {
     directory
 }
 
-/// Asserts that this build decodes the lock commands of an entry, and encodes them identically.
-pub(crate) fn assert_commands_round_trip(record: &Record) {
-    let Content::Change(Change::Batch { commands, .. }) = &record.content else { return };
-    let mut rest = &commands[..];
-    let mut encoded = Vec::new();
-    while !rest.is_empty() {
-        ticketing_proto::lock::Change::read(&mut rest).unwrap().write(&mut encoded);
-    }
-    assert_eq!(encoded, *commands);
-}
-
 /// Applies the entries after the snapshot.
 async fn replay(opened: &mut Opened) {
     let applied = opened.machine.applied();

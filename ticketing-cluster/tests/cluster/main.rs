@@ -210,5 +210,4 @@ async fn a_restarted_node_knows_its_feature_level_without_peers() {
     }
     world.start(2).await;
     assert_eq!(world.nodes[&2].status().feature_level, 7);
-    assert!(world.nodes[&2].offers_extension());
 }

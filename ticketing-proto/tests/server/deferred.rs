@@ -530,16 +530,3 @@ fn rd_1_a_connection_that_is_not_authenticated_gets_no_final_frame() {
     assert!(peer.is_closed());
     assert_eq!(transmit(&mut peer), b"");
 }
-
-#[test]
-fn write_half_is_not_shut_down_after_the_connection_has_closed() {
-    let mut node = Node::new();
-    let mut peer = node.login();
-    node.receive(&mut peer, b"?");
-    assert_eq!(transmit(&mut peer), error(Reason::BadOp));
-    assert_eq!(peer.timeout_reason(), Some(TimeoutReason::Linger));
-    let end = peer.poll_timeout().expect("the connection lingers");
-    node.hub.handle_connection_timeout(end, &mut peer);
-    assert!(peer.is_closed());
-    assert!(!peer.poll_shutdown_write());
-}

@@ -1,6 +1,6 @@
 //! One test group for each row of the `ER` table.
 
-use ticketing_proto::server::CloseReason;
+use ticketing_proto::server::{CloseReason, ServerEvent};
 use ticketing_proto::wire::{DecodeError, Reason};
 
 use crate::server::rig::*;
@@ -253,19 +253,6 @@ fn r12_an_error_never_echoes_what_the_peer_sent() {
 }
 
 #[test]
-fn write_half_is_not_shut_down_after_disconnect() {
-    let mut rig = Rig::new();
-    let id = rig.login();
-    rig.set_capacity(id, 0);
-    rig.send(id, b"?");
-    // The write of the error is outstanding, so the reset counts it as transmitted.
-    assert!(rig.server.poll_transmit(id, &mut Vec::new()));
-    rig.reset(id);
-    assert!(rig.socket(id).closed.is_some());
-    assert!(!rig.socket(id).is_write_shut);
-}
-
-#[test]
 fn first_close_reason_is_kept() {
     let mut rig = Rig::new();
     let id = rig.login();
@@ -275,4 +262,23 @@ fn first_close_reason_is_kept() {
     assert_eq!(rig.socket(id).closed, None, "a reply is pending");
     rig.reset(id);
     assert_eq!(rig.socket(id).closed, Some(CloseReason::Ended));
+}
+
+#[test]
+fn write_half_is_not_shut_down_after_disconnect() {
+    for is_connected in [true, false] {
+        let mut rig = Rig::new();
+        let id = rig.login();
+        let server = &mut rig.server;
+        server.handle_data(START, id, b"?");
+        let mut output = Vec::new();
+        assert!(server.poll_transmit(id, &mut output));
+        if is_connected {
+            server.handle_transmitted(START, id, output.len());
+        } else {
+            server.handle_disconnected(START, id);
+        }
+        let mut events = std::iter::from_fn(|| server.poll_event());
+        assert_eq!(events.any(|event| event == ServerEvent::ShutdownWrite(id)), is_connected);
+    }
 }

@@ -4,6 +4,7 @@ use ticketing_proto::id::Token;
 use ticketing_proto::key::KeyRef;
 
 use super::*;
+use crate::record::assert_commands_round_trip;
 
 /// Applies the log and checks what both fixtures of 0.1.1 have in common.
 async fn replay_0_1_1(opened: &mut Opened) {
