@@ -38,8 +38,8 @@ type Config struct {
 	Logger *slog.Logger
 }
 
-// ConfigFromEnv reads TICKETING_URL (comma-separated), TICKETING_SECRET, TICKETING_SECRET_FILE and
-// TICKETING_TLS_CA.
+// ConfigFromEnv reads TICKETING_URL (separated by commas or whitespace), TICKETING_SECRET, TICKETING_SECRET_FILE
+// and TICKETING_TLS_CA.
 func ConfigFromEnv() Config {
 	return Config{
 		URLs:       strings.Fields(strings.ReplaceAll(os.Getenv("TICKETING_URL"), ",", " ")),
@@ -89,7 +89,7 @@ func (c Config) tlsConfig() (*tls.Config, string, error) {
 	bundle = bytes.ReplaceAll(bundle, []byte(byteOrderMark), nil)
 	roots := x509.NewCertPool()
 	if !roots.AppendCertsFromPEM(bundle) {
-		return nil, "", invalid("%s contains no PEM certificate", c.CAFile)
+		return nil, "", invalid("%s contains no PEM certificate; a CA file must be UTF-8 and unindented", c.CAFile)
 	}
 	return &tls.Config{RootCAs: roots}, c.describeDamage(string(bundle)), nil
 }
@@ -135,12 +135,17 @@ func (c Config) readSecret() (string, error) {
 	if strings.HasPrefix(secret, byteOrderMark) {
 		return "", invalid("the secret starts with a byte order mark (BOM); remove it")
 	}
+	// This precedes the line breaks, which a UTF-16 file also seems to have inside.
+	isUnprintable := func(r rune) bool { return (r < ' ' || r > '~') && r != '\r' && r != '\n' }
+	if len(secret) > maxLength || strings.ContainsFunc(secret, isUnprintable) {
+		return "", invalid("the secret must be at most %d printable ASCII characters, and a secret file must be UTF-8",
+			maxLength)
+	}
 	if strings.HasSuffix(secret, "\n") || strings.HasSuffix(secret, "\r") {
 		return "", invalid("the secret ends with a line break; remove it")
 	}
-	isUnprintable := func(r rune) bool { return r < ' ' || r > '~' }
-	if len(secret) > maxLength || strings.ContainsFunc(secret, isUnprintable) {
-		return "", invalid("the secret must be at most %d printable ASCII characters", maxLength)
+	if strings.ContainsAny(secret, "\r\n") {
+		return "", invalid("the secret has a line break inside, which no HTTP header can carry; use a secret of one line")
 	}
 	return secret, nil
 }

@@ -91,6 +91,25 @@ func TestDamagedCertificateInACAFileCausesOneWarning(t *testing.T) {
 	}
 }
 
+func TestUnreadableCAFileNamesTheFormat(t *testing.T) {
+	_, path := certify(t, "locks.example")
+	content, err := os.ReadFile(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	indented := "  " + strings.ReplaceAll(string(content), "\n", "\n  ")
+	utf16 := "\xff\xfe" + strings.Join(strings.Split(string(content), ""), "\x00") + "\x00"
+	for _, bundle := range []string{indented, utf16} {
+		if err := os.WriteFile(path, []byte(bundle), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		_, err := New(Config{URLs: []string{"https://127.0.0.1:1"}, CAFile: path})
+		if !errors.Is(err, ErrInvalid) || !strings.Contains(err.Error(), "must be UTF-8 and unindented") {
+			t.Errorf("got %v", err)
+		}
+	}
+}
+
 func TestByteOrderMarksInACAFileAreIgnored(t *testing.T) {
 	want := x509.NewCertPool()
 	bundle := ""
@@ -116,12 +135,15 @@ func TestByteOrderMarksInACAFileAreIgnored(t *testing.T) {
 	}
 }
 
-func TestInvisibleCharactersAroundASecretAreNamed(t *testing.T) {
+func TestInvisibleCharactersInASecretAreNamed(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "secret")
 	for secret, want := range map[string]string{
-		"hunter2\n":     "ends with a line break",
-		"hunter2\r":     "ends with a line break",
-		"\ufeffhunter2": "starts with a byte order mark",
+		"hunter2\n":                 "ends with a line break",
+		"hunter2\r":                 "ends with a line break",
+		"\ufeffhunter2":             "starts with a byte order mark",
+		"hunter\n2":                 "line break inside",
+		"hunter\r\n2":               "line break inside",
+		"\xff\xfeh\x00\r\x00\n\x00": "must be UTF-8",
 	} {
 		if err := os.WriteFile(path, []byte(secret+"\r\n"), 0o600); err != nil {
 			t.Fatal(err)

@@ -39,12 +39,12 @@ export interface Config {
 }
 
 /**
- * Reads `TICKETING_URL` (comma-separated), `TICKETING_SECRET`, `TICKETING_SECRET_FILE` and
+ * Reads `TICKETING_URL` (separated by commas or whitespace), `TICKETING_SECRET`, `TICKETING_SECRET_FILE` and
  * `TICKETING_TLS_CA`.
  */
 export function configFromEnv(env: Record<string, string | undefined> = process.env): Config {
   return {
-    urls: env.TICKETING_URL?.match(/[^, ]+/g) ?? undefined,
+    urls: env.TICKETING_URL?.match(/[^,\s]+/g) ?? undefined,
     secret: env.TICKETING_SECRET || undefined,
     secretFile: env.TICKETING_SECRET_FILE || undefined,
     caFile: env.TICKETING_TLS_CA || undefined,
@@ -73,9 +73,9 @@ export function baseUrls({ urls, caFile }: Config): string[] {
   check(Array.isArray(urls) && urls.length > 0, "urls must be an array of at least one URL");
   return urls.map((text, index) => {
     // The text stays out of the message because it may contain a password.
-    const isValid = /^https?:\/\/[^/@?#][^@?#]*$/.test(text) && URL.canParse(text);
+    const isValid = /^https?:\/\/[^/@?#][^@?#]*$/i.test(text) && URL.canParse(text);
     check(isValid, `URL ${index + 1} must have the form http[s]://HOST[:PORT][/PATH]`);
-    check(!caFile || text.startsWith("https:"), `a CA file is set, but ${text} does not use https`);
+    check(!caFile || /^https:/i.test(text), `a CA file is set, but ${text} does not use https`);
     return text.replace(/\/+$/, "");
   });
 }
@@ -89,9 +89,9 @@ export function checkProxy(urls: string[]): void {
   );
 }
 
-function load(description: string, read: () => string): string {
+function readText(description: string, path: string): string {
   try {
-    return read();
+    return readFileSync(path, "utf8");
   } catch (error) {
     throw new TicketingError("invalid", `cannot read the ${description}: ${(error as Error).message}`);
   }
@@ -100,18 +100,19 @@ function load(description: string, read: () => string): string {
 /** @internal */
 export function readCa({ caFile }: Config, warn: (message: string) => void): string | undefined {
   if (!caFile) return undefined;
-  return load("CA file", () => {
-    // Concatenated files also have byte order marks in the middle.
-    const pem = readFileSync(caFile, "utf8").replaceAll("\ufeff", "");
-    // Node would silently ignore a file without certificates.
-    new X509Certificate(pem);
-    // It also ignores a damaged certificate after the first.
-    const certificates = pem.split(BEGIN_CERTIFICATE).slice(1);
-    const index = certificates.findIndex((rest) => !isCertificate(BEGIN_CERTIFICATE + rest));
-    if (index >= 0)
-      warn(`certificate ${index + 1} in ${caFile} is truncated or damaged; copy the file again`);
-    return pem;
-  });
+  // Concatenated files also have byte order marks in the middle.
+  const pem = readText("CA file", caFile).replaceAll("\ufeff", "");
+  // Node would silently ignore a file without certificates.
+  check(
+    isCertificate(pem),
+    `cannot read the CA file: the first PEM certificate in ${caFile} is missing or damaged; ` +
+      "a CA file must be UTF-8 and unindented",
+  );
+  // It also ignores a damaged certificate after the first.
+  const certificates = pem.split(BEGIN_CERTIFICATE).slice(1);
+  const index = certificates.findIndex((rest) => !isCertificate(BEGIN_CERTIFICATE + rest));
+  if (index >= 0) warn(`certificate ${index + 1} in ${caFile} is truncated or damaged; copy the file again`);
+  return pem;
 }
 
 function isCertificate(pem: string): boolean {
@@ -127,7 +128,7 @@ function isCertificate(pem: string): boolean {
 export function readSecret({ secret = "", secretFile }: Config): string {
   if (!secretFile) return checkSecret(secret);
   check(!secret, "set either a secret or a secret file, not both");
-  const text = load("secret file", () => readFileSync(secretFile, "utf8"));
+  const text = readText("secret file", secretFile);
   return parseSecretFile(secretFile, text);
 }
 
@@ -140,7 +141,15 @@ export function parseSecretFile(file: string, text: string): string {
 
 function checkSecret(secret: string): string {
   check(!/^\ufeff/.test(secret), "the secret starts with a byte order mark (BOM); remove it");
+  // This precedes the line breaks, which a UTF-16 file also seems to have inside.
+  check(
+    /^[ -~\r\n]{0,4096}$/.test(secret),
+    "the secret must be at most 4096 printable ASCII characters, and a secret file must be UTF-8",
+  );
   check(!/[\r\n]$/.test(secret), "the secret ends with a line break; remove it");
-  check(/^[ -~]{0,4096}$/.test(secret), "the secret must be at most 4096 printable ASCII characters");
+  check(
+    !/[\r\n]/.test(secret),
+    "the secret has a line break inside, which no HTTP header can carry; use a secret of one line",
+  );
   return secret;
 }

@@ -5,6 +5,7 @@ import os from "node:os";
 import { join } from "node:path";
 import { test } from "node:test";
 import { inspect } from "node:util";
+import { rootCertificates } from "node:tls";
 import { Client, configFromEnv, TicketingError } from "ticketing-client";
 import { offsets, simulateTime, suspend } from "./clock.js";
 import { released, start } from "./mock.js";
@@ -27,13 +28,16 @@ test("invalid settings are refused without showing secrets", () => {
   }
 });
 
-test("invisible characters around a secret are named", (t) => {
+test("invisible characters in a secret are named", (t) => {
   const directory = mkdtempSync(join(os.tmpdir(), "ticketing-"));
   t.after(() => rmSync(directory, { recursive: true }));
   const secretFile = join(directory, "secret");
   for (const [secret, message] of [
     ["hunter2\n", /ends with a line break/],
     ["hunter2\r", /ends with a line break/],
+    ["hunter\n2", /line break inside/],
+    ["hunter\r\n2", /line break inside/],
+    ["h\0\r\0\n\0", /must be UTF-8/],
     ["\ufeffhunter2", /starts with a byte order mark/],
   ]) {
     writeFileSync(secretFile, `${secret}\r\n`);
@@ -45,6 +49,26 @@ test("invisible characters around a secret are named", (t) => {
 test("the environment lists URLs, and an empty variable is unset", () => {
   const config = configFromEnv({ TICKETING_URL: "http://a, http://b", TICKETING_SECRET: "" });
   assert.deepEqual([config.urls, config.secret], [["http://a", "http://b"], undefined]);
+});
+
+test("the environment may list URLs on separate lines", () => {
+  const { urls } = configFromEnv({ TICKETING_URL: "http://a\nhttp://b,\r\n\thttp://c\n" });
+  assert.deepEqual(urls, ["http://a", "http://b", "http://c"]);
+});
+
+test("a CA file needs https in either case, and an unreadable one names the format", async (t) => {
+  const directory = mkdtempSync(join(os.tmpdir(), "ticketing-"));
+  t.after(() => rmSync(directory, { recursive: true }));
+  const caFile = join(directory, "ca.pem");
+  const [pem] = rootCertificates;
+  const config = { urls: ["HTTPS://127.0.0.1:1"], caFile };
+  writeFileSync(caFile, pem);
+  await new Client(config).close();
+  assert.throws(() => new Client({ urls: ["HTTP://127.0.0.1:1"], caFile }), { message: /not use https/ });
+  for (const content of [pem.replace(/^/gm, "  "), Buffer.from(`\ufeff${pem}`, "utf16le")]) {
+    writeFileSync(caFile, content);
+    assert.throws(() => new Client(config), { code: "invalid", message: /must be UTF-8 and unindented/ });
+  }
 });
 
 test("invalid arguments send nothing", async (t) => {

@@ -26,6 +26,7 @@ import javax.net.ssl.TrustManagerFactory;
 public final class Config {
     static final String DEFAULT_URL = "http://127.0.0.1:5280";
     static final String HOW_TO_SET_URLS = "call Config.urls, or set TICKETING_URL and use Config.fromEnv()";
+    private static final String CA_FORMAT = "; a CA file must be UTF-8 and unindented";
 
     /** Null selects the default. */
     List<String> urls;
@@ -41,8 +42,8 @@ public final class Config {
     public Config() { }
 
     /**
-     * Reads {@code TICKETING_URL} (comma-separated), {@code TICKETING_SECRET}, {@code TICKETING_SECRET_FILE}
-     * and {@code TICKETING_TLS_CA}.
+     * Reads {@code TICKETING_URL} (separated by commas or whitespace), {@code TICKETING_SECRET},
+     * {@code TICKETING_SECRET_FILE} and {@code TICKETING_TLS_CA}.
      */
     public static Config fromEnv() {
         return from(System.getenv());
@@ -51,7 +52,7 @@ public final class Config {
     static Config from(Map<String, String> env) {
         Function<String, Optional<String>> read =
                 name -> Optional.ofNullable(env.get("TICKETING_" + name)).filter(value -> !value.isEmpty());
-        Config config = read.apply("URL").map(list -> new Config().urls(list.strip().split("[, ]+")))
+        Config config = read.apply("URL").map(list -> new Config().urls(list.strip().split("[,\\s]+")))
                 .orElseGet(Config::new);
         return config.secret(read.apply("SECRET").orElse(""))
                 .secretFile(read.apply("SECRET_FILE").map(Path::of).orElse(null))
@@ -108,10 +109,10 @@ public final class Config {
         var bases = new ArrayList<String>();
         for (String url : urls) {
             // The text stays out of the message because it may contain a password.
-            check(url.matches("https?://[^/@?#][^@?#]*") && Url.parse(url) != null,
+            check(url.matches("(?i)https?://[^/@?#][^@?#]*") && Url.parse(url) != null,
                     "URL " + (bases.size() + 1) + " must have the form http[s]://HOST[:PORT][/PATH]");
             check(Url.parse(url).port() <= 65_535, "the port of " + url + " is out of range");
-            check(caFile == null || url.startsWith("https:"),
+            check(caFile == null || Url.parse(url).isSecure(),
                     "a CA file is set, but " + url + " is not https");
             bases.add(url.replaceAll("/+$", ""));
         }
@@ -133,14 +134,16 @@ public final class Config {
             for (var certificate : CertificateFactory.getInstance("X.509").generateCertificates(input)) {
                 store.setCertificateEntry("ca" + store.size(), certificate);
             }
-            check(store.size() > 0, caFile + " contains no PEM certificate");
+            check(store.size() > 0, caFile + " contains no PEM certificate" + CA_FORMAT);
             var trust = TrustManagerFactory.getInstance(TrustManagerFactory.getDefaultAlgorithm());
             trust.init(store);
             var context = SSLContext.getInstance("TLS");
             context.init(null, trust.getTrustManagers(), null);
             return context;
-        } catch (IOException | GeneralSecurityException e) {
+        } catch (IOException e) {
             throw new IllegalArgumentException("cannot read the CA file: " + e.getMessage(), e);
+        } catch (GeneralSecurityException e) {
+            throw new IllegalArgumentException("cannot read the CA file: " + e.getMessage() + CA_FORMAT, e);
         }
     }
 
@@ -166,8 +169,12 @@ public final class Config {
             check(!value.isEmpty(), "the secret file " + secretFile + " is empty");
         }
         check(!value.startsWith("\ufeff"), "the secret starts with a byte order mark (BOM); remove it");
+        // This precedes the line breaks, which a UTF-16 file also seems to have inside.
+        check(value.matches("[ -~\r\n]{0,4096}"), "the secret must be at most 4096 printable ASCII "
+                + "characters, and a secret file must be UTF-8");
         check(!value.endsWith("\n") && !value.endsWith("\r"), "the secret ends with a line break; remove it");
-        check(value.matches("[ -~]{0,4096}"), "the secret must be at most 4096 printable ASCII characters");
+        check(!value.contains("\n") && !value.contains("\r"), "the secret has a line break inside, which no "
+                + "HTTP header can carry; use a secret of one line");
         return value;
     }
 }

@@ -21,7 +21,7 @@ record Url(String text, boolean isSecure, String host, int port, String authorit
             return null;
         }
         String host = uri.getRawAuthority().substring(0, plain.getHost().length()).replaceAll("[\\[\\]]", "");
-        boolean isSecure = uri.getScheme().equals("https");
+        boolean isSecure = uri.getScheme().equalsIgnoreCase("https");
         int defaultPort = isSecure ? 443 : 80;
         int port = plain.getPort() >= 0 ? plain.getPort() : defaultPort;
         return new Url(text, isSecure, host, port, uri.getRawAuthority(), uri.getRawPath());

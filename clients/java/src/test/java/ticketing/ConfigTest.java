@@ -1,5 +1,7 @@
 package ticketing;
 
+import static java.nio.charset.StandardCharsets.UTF_16;
+import static java.nio.charset.StandardCharsets.UTF_8;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertThrows;
@@ -32,10 +34,13 @@ class ConfigTest {
     }
 
     @Test
-    void invisibleCharactersAroundASecretAreNamed(@TempDir Path directory) throws Exception {
+    void invisibleCharactersInASecretAreNamed(@TempDir Path directory) throws Exception {
         var causes = Map.of(
                 "hunter2\n", "ends with a line break",
                 "hunter2\r", "ends with a line break",
+                "hunter\n2", "line break inside",
+                "hunter\r\n2", "line break inside",
+                "h\0\r\0\n\0", "must be UTF-8",
                 "\ufeffhunter2", "starts with a byte order mark");
         for (String secret : causes.keySet()) {
             Path file = Files.writeString(directory.resolve("secret"), secret + "\r\n");
@@ -44,6 +49,32 @@ class ConfigTest {
                 assertTrue(error.getMessage().contains(causes.get(secret)), error.getMessage());
             }
         }
+    }
+
+    @Test
+    void unreadableCaFileNamesTheFormat(@TempDir Path directory) throws Exception {
+        String pem = "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n";
+        for (byte[] content : List.of(pem.indent(2).getBytes(UTF_8), pem.getBytes(UTF_16), new byte[0])) {
+            var config = new Config().caFile(Files.write(directory.resolve("ca.pem"), content));
+            var error = assertThrows(IllegalArgumentException.class, config::sslContext);
+            assertTrue(error.getMessage().contains("must be UTF-8 and unindented"), error.getMessage());
+        }
+    }
+
+    @Test
+    void schemeMayBeInUpperCase() {
+        var config = new Config().urls("HTTPS://a").caFile(Path.of("ca.pem"));
+        Url url = Url.parse(config.baseUrls().get(0));
+        assertTrue(url.isSecure());
+        assertEquals(443, url.port());
+        assertFalse(Url.parse(new Config().urls("HTTP://a").baseUrls().get(0)).isSecure());
+        assertThrows(IllegalArgumentException.class, config.urls("HTTP://a")::baseUrls);
+    }
+
+    @Test
+    void environmentMayListUrlsOnSeparateLines() {
+        var config = Config.from(Map.of("TICKETING_URL", "http://a\nhttp://b,\r\n\thttp://c\n"));
+        assertEquals(List.of("http://a", "http://b", "http://c"), config.baseUrls());
     }
 
     @Test
