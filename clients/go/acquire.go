@@ -51,7 +51,7 @@ func (c *Client) acquire(ctx context.Context, keys []string, options Options) (*
 	cancelled := make(chan error, 1)
 	go func() {
 		defer c.settling.remove(keys, settling)
-		_, _, err := c.settle("cancel", newFields().text("request_id", a.id), (*reply).isCancel)
+		_, _, err := c.settle("cancel", &fields{RequestID: a.id}, (*reply).isCancel)
 		cancelled <- err
 	}()
 	select {
@@ -181,7 +181,7 @@ func (a *acquisition) awaitGrant(ctx context.Context, now time.Duration) (*reply
 // build polls briefly until a node has responded, and then for at most half of the remaining wait. A frozen
 // node therefore cannot use up the wait.
 func (a *acquisition) build(isRetry bool, now time.Duration) message {
-	m := message{fields: a.options.fields(a.keys).text("request_id", a.id), waitUntil: a.waitUntil}
+	m := message{fields: a.options.fields(a.keys), waitUntil: a.waitUntil}
 	left := min(roundUp(a.waitUntil-now), MaxWait)
 	poll := min(left, time.Second)
 	if a.queued == nil {
@@ -191,12 +191,9 @@ func (a *acquisition) build(isRetry bool, now time.Duration) message {
 		m.follows = a.queued
 		poll = min(roundUp(left/2), a.client.poll)
 	}
-	if poll > 0 {
-		m.fields = m.fields.seconds("poll", poll)
-	}
-	if a.position != "" {
-		m.fields = m.fields.text("position", a.position)
-	}
+	m.fields.RequestID = a.id
+	m.fields.Poll = seconds(poll)
+	m.fields.Position = a.position
 	m.timeout = poll + responseTimeout
 	return m
 }

@@ -8,7 +8,7 @@ import (
 
 // A message is the content of an attempt.
 type message struct {
-	fields  fields
+	fields  *fields
 	timeout time.Duration // after which to try another node
 	lane    *lane         // nil for an attempt that is never batched
 
@@ -40,17 +40,15 @@ type attempt struct {
 	wasResent  bool // It was in a batch that a proxy may have passed on, and then took its own route.
 }
 
-// size is an upper bound for the attempt's part of a batch.
-func (a *attempt) size() int { return len(a.fields) + len(`{"op":"acquire","wait":65535},`) }
-
-// appendTo appends the attempt's fields and the end of their object.
-func (a *attempt) appendTo(body fields, now time.Duration) []byte {
-	body = append(body, a.fields...)
+// fieldsAt returns the fields to send now.
+func (a *attempt) fieldsAt(now time.Duration) fields {
+	body := *a.fields
 	if a.operation == "acquire" {
 		// Each attempt replaces the wait of the previous one, so a longer wait keeps its position.
-		body = body.seconds("wait", min(a.waitUntil-now, MaxWait))
+		wait := seconds(min(a.waitUntil-now, MaxWait))
+		body.Wait = &wait
 	}
-	return append(body, '}')
+	return body
 }
 
 // unblock lets later acquires of the attempt's keys go.

@@ -2,6 +2,7 @@ package ticketing
 
 import (
 	"cmp"
+	"encoding/json"
 	"fmt"
 	"net/http"
 	"slices"
@@ -95,6 +96,16 @@ func isDone(a *attempt) bool { return a.isDone }
 
 // encode returns the request for the attempts that are still wanted. The body is nil if there are none.
 func (b *batch) encode() (route, secret string, body []byte) {
+	route, secret, content := b.markSent()
+	if content == nil {
+		return "", "", nil
+	}
+	body, _ = json.Marshal(content) // Strings, integers and booleans cannot fail.
+	return route, secret, body
+}
+
+// markSent chooses the route for the attempts that are still wanted, and returns their fields or an envelope.
+func (b *batch) markSent() (route, secret string, content any) {
 	t := b.transport
 	t.mutex.Lock()
 	defer t.unlock()
@@ -104,43 +115,25 @@ func (b *batch) encode() (route, secret string, body []byte) {
 	}
 	secret = *t.secret.current.Load()
 	now := t.now()
-	size := envelopeSize
-	for _, a := range b.attempts {
+	operations := make([]fields, len(b.attempts))
+	for i, a := range b.attempts {
 		a.wasSent = true
 		a.sent = now
 		a.secret = secret
-		size += a.size()
+		operations[i] = a.fieldsAt(now)
 	}
-	body = make([]byte, 0, size)
 	first := b.attempts[0]
 	// Only the batch route reveals immediately that an acquire is queued.
 	if b.lane != nil && (len(b.attempts) > 1 || first.waitUntil > now) {
 		b.route = batchRoute
 		b.followsResponse = b.node.servesOtherRoutes
-		return b.route, secret, b.appendOperations(body, now)
+		for i, a := range b.attempts {
+			operations[i].Op = a.operation
+		}
+		return b.route, secret, &envelope{b.isPatient, operations}
 	}
 	b.route = first.operation
-	body = first.appendTo(body, now)
-	body[0] = '{' // replaces the comma before the first field
-	return b.route, secret, body
-}
-
-func (b *batch) appendOperations(body []byte, now time.Duration) []byte {
-	body = append(body, '{')
-	if b.isPatient {
-		body = append(body, `"patient":true,`...)
-	}
-	body = append(body, `"operations":[`...)
-	for i, a := range b.attempts {
-		if i > 0 {
-			body = append(body, ',')
-		}
-		body = append(body, `{"op":"`...)
-		body = append(body, a.operation...)
-		body = append(body, '"')
-		body = a.appendTo(body, now)
-	}
-	return append(body, "]}"...)
+	return b.route, secret, &operations[0]
 }
 
 // An outcome is the response to a batch, or the error that prevented one.

@@ -76,7 +76,7 @@ func (c *Client) interruption(ctx context.Context) error {
 }
 
 // settle sends a release or cancel, which no context may interrupt.
-func (c *Client) settle(operation string, body fields, isComplete func(*reply) bool) (*reply, bool, error) {
+func (c *Client) settle(operation string, body *fields, isComplete func(*reply) bool) (*reply, bool, error) {
 	limit := newLimit(settleTimeout, nil)
 	build := fixed(message{fields: body, timeout: responseTimeout, lane: c.transport.releases})
 	r, inDoubt, err := c.transport.call(context.Background(), limit, request{operation, build, isComplete, unlessBusy})

@@ -1,41 +1,63 @@
 package ticketing
 
-import (
-	"encoding/json"
-	"strconv"
-	"strings"
-	"time"
-)
+// fields has the fields of every request of the HTTP API. Pointers mark those for which 0 is a value.
+type fields struct {
+	Op        string   `json:"op,omitempty"` // only in a batch
+	Key       string   `json:"key,omitempty"`
+	Keys      []string `json:"keys,omitempty"`
+	Token     *uint64  `json:"token,omitempty"`
+	RequestID string   `json:"request_id,omitempty"`
+	Lease     int      `json:"lease,omitempty"`
+	Wait      *int     `json:"wait,omitempty"`
+	Poll      int      `json:"poll,omitempty"`
+	Label     string   `json:"label,omitempty"`
+	Limit     int      `json:"limit,omitempty"`
+	Shared    bool     `json:"shared,omitempty"`
+	Position  string   `json:"position,omitempty"`
+	Version   string   `json:"version,omitempty"`
 
-// fields holds the members of a JSON object, each after a comma.
-type fields []byte
-
-func newFields() fields { return make(fields, 0, 128) }
-
-func (f fields) name(name string) fields {
-	f = append(f, `,"`...)
-	f = append(f, name...)
-	return append(f, `":`...)
+	Number *uint64 `json:"number,omitempty"`
+	Time   *uint64 `json:"time,omitempty"`
+	Due    uint64  `json:"due,omitempty"`
+	Result string  `json:"result,omitempty"`
+	Reason string  `json:"reason,omitempty"`
 }
 
-func (f fields) number(name string, value uint64) fields {
-	return strconv.AppendUint(f.name(name), value, 10)
+// An envelope is the body of a request to the batch route.
+type envelope struct {
+	Patient    bool     `json:"patient,omitempty"`
+	Operations []fields `json:"operations"`
 }
 
-func (f fields) seconds(name string, d time.Duration) fields {
-	return f.number(name, uint64(seconds(d)))
-}
+const envelopeSize = len(`{"patient":true,"operations":[]}`)
 
-func (f fields) text(name, value string) fields {
-	if strings.ContainsFunc(value, func(r rune) bool { return r < ' ' || r == '"' || r == '\\' }) {
-		return f.value(name, value)
+// size is an upper bound for the part of a batch that an acquire, renewal, release or cancel takes.
+func (f *fields) size() int {
+	size := len(`{"op":"acquire","lease":250,"wait":65535,"poll":20},`)
+	if f.Token != nil {
+		size = len(`{"op":"release","lease":250,"token":18446744073709551615},`)
 	}
-	f = append(f.name(name), '"')
-	f = append(f, value...)
-	return append(f, '"')
+	if f.Limit != 0 || f.Shared {
+		size += len(`,"limit":65535`)
+	}
+	size += textSize("key", f.Key) + textSize("request_id", f.RequestID)
+	size += textSize("label", f.Label) + textSize("position", f.Position)
+	for _, key := range f.Keys {
+		size += textSize("keys", key)
+	}
+	return size
 }
 
-func (f fields) value(name string, value any) fields {
-	encoded, _ := json.Marshal(value) // Strings, their slices and booleans cannot fail.
-	return append(f.name(name), encoded...)
+// textSize is an upper bound for a field with a text, which is left out if it is empty.
+func textSize(name, text string) int {
+	if text == "" {
+		return 0
+	}
+	size := len(`,"":""`) + len(name) + len(text)
+	for _, r := range text {
+		if r < ' ' || r == '"' || r == '\\' || r == '<' || r == '>' || r == '&' || r == '\u2028' || r == '\u2029' {
+			size += len(`u0000`)
+		}
+	}
+	return size
 }

@@ -89,21 +89,15 @@ func (o *Options) normalize(keys []string) error {
 }
 
 // fields returns the part of an acquire that is the same in every attempt.
-func (o *Options) fields(keys []string) fields {
-	body := newFields().seconds("lease", o.Lease)
+func (o *Options) fields(keys []string) *fields {
+	body := &fields{Lease: seconds(o.Lease), Label: o.Label, Shared: o.Shared}
 	if len(keys) == 1 {
-		body = body.text("key", keys[0])
+		body.Key = keys[0]
 	} else {
-		body = body.value("keys", keys)
-	}
-	if o.Label != "" {
-		body = body.text("label", o.Label)
+		body.Keys = keys
 	}
 	if o.Limit > 1 {
-		body = body.number("limit", uint64(o.Limit))
-	}
-	if o.Shared {
-		body = body.value("shared", true)
+		body.Limit = o.Limit
 	}
 	return body
 }

@@ -122,7 +122,9 @@ func (t *Ticket) renew() {
 }
 
 func (t *Ticket) sendRenewal(ctx context.Context, timeout time.Duration) (*reply, error) {
-	body := t.fields().text("request_id", *t.id).seconds("lease", t.lease)
+	body := t.fields()
+	body.RequestID = *t.id
+	body.Lease = seconds(t.lease)
 	build := func(_ bool, now time.Duration) message {
 		return message{fields: body, timeout: t.renewalTimeout(now), lane: t.client.transport.renewals}
 	}

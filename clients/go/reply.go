@@ -1,7 +1,9 @@
 package ticketing
 
 import (
+	"encoding/json"
 	"regexp"
+	"slices"
 	"time"
 )
 
@@ -19,12 +21,13 @@ type reply struct {
 	sent time.Duration // when the attempt that got this reply was sent
 	node *node
 
-	Token     *uint64
-	Slot      int
-	RequestID string `json:"request_id"`
-	Waited    *float64
+	// A tag spares the frequent fields a second, case-insensitive lookup.
+	Token     *uint64  `json:"token"`
+	Slot      int      `json:"slot"`
+	RequestID string   `json:"request_id"`
+	Waited    *float64 `json:"waited"`
 	ValidFor  *float64 `json:"valid_for"`
-	Released  *bool
+	Released  *bool    `json:"released"`
 	Cancelled string
 
 	Number *uint64
@@ -48,6 +51,22 @@ type reply struct {
 		Blocker
 		Age float64
 	}
+}
+
+// decode returns a reply for each of count attempts, or nil if content is not the API's.
+func decode(content []byte, count int, hasResults bool) []reply {
+	if hasResults {
+		response := struct{ Results []reply }{make([]reply, 0, count)}
+		if json.Unmarshal(content, &response) != nil || len(response.Results) != count {
+			return nil
+		}
+		return response.Results
+	}
+	var whole reply
+	if json.Unmarshal(content, &whole) != nil {
+		return nil
+	}
+	return slices.Repeat([]reply{whole}, count)
 }
 
 func (r *reply) hasValidity() bool { return r.Waited != nil && r.ValidFor != nil }

@@ -109,21 +109,21 @@ func (j *job) send(ticket *Ticket, reason string) {
 
 // request returns the advance that carries content. A success without a due time suits any server.
 func (j *job) request(ticket *Ticket, content report) request {
-	body := ticket.fields().text("request_id", *ticket.id).number("number", content.number)
+	body := ticket.fields()
+	body.RequestID = *ticket.id
+	body.Number = &content.number
+	body.Result = content.result
 	now := uint64(max(time.Now().Unix(), 0))
 	sendsDue := j.hasResults && j.options.ExpectNext > 0
 	if content.number > 0 || sendsDue {
-		body = body.number("time", now)
+		body.Time = &now
 	}
 	if sendsDue {
-		body = body.number("due", now+uint64(j.options.ExpectNext/time.Second))
-	}
-	if content.result != "" {
-		body = body.text("result", content.result)
+		body.Due = now + uint64(j.options.ExpectNext/time.Second)
 	}
 	lowest := content.number
 	if content.result == "failure" {
-		body = body.text("reason", content.reason)
+		body.Reason = content.reason
 		lowest = 0
 	}
 	isComplete := func(r *reply) bool { return r.Token != nil && r.Number != nil && *r.Number >= lowest }

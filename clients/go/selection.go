@@ -29,7 +29,7 @@ func (s *selection) take(queue []*attempt, l *lane, now time.Duration) []*attemp
 			skippedKeys.add(a.keys, 1)
 			continue
 		}
-		s.size += a.size()
+		s.size += a.fields.size()
 		if s.size > maxBodyBytes && len(s.attempts) > 0 {
 			break
 		}

@@ -170,4 +170,4 @@ func (t *Ticket) withLoss(err error) error {
 }
 
 // fields identifies the hold.
-func (t *Ticket) fields() fields { return newFields().text("key", t.keys[0]).number("token", t.token) }
+func (t *Ticket) fields() *fields { return &fields{Key: t.keys[0], Token: &t.token} }

@@ -111,9 +111,10 @@ func (q query) build(isRetry bool, _ time.Duration) message {
 	if isRetry {
 		q.wait = q.retryWait
 	}
-	body := newFields().text("key", q.key)
+	body := &fields{Key: q.key, Version: q.version}
 	if q.version != "" {
-		body = body.text("version", q.version).seconds("wait", q.wait)
+		wait := seconds(q.wait)
+		body.Wait = &wait
 	}
 	return message{fields: body, timeout: q.wait + responseTimeout}
 }

@@ -37,12 +37,15 @@ final class Batch {
     final class Attempt {
         final Call call;
         final long timeoutMs;
-        private final byte[] fields;
+        private final Fields fields;
+        /** The attempt as an element of a batch. */
+        private final String operation;
 
         private Attempt(Call call, Call.Payload payload) {
             this.call = call;
             timeoutMs = payload.timeoutMs();
             fields = payload.fields();
+            operation = fields.encodeAs(call.request.operation());
         }
 
         Node node() {
@@ -104,7 +107,7 @@ final class Batch {
     /** Adds the next attempt of a call, or returns false if there is no room. */
     boolean add(Call call) {
         var attempt = new Attempt(call, call.nextPayload());
-        int size = "{'op':'',},".length() + call.request.operation().length() + attempt.fields.length;
+        int size = utf8(attempt.operation).length + ",".length();
         if (!attempts.isEmpty() && (attempts.size() == MAX_OPERATIONS || bytes + size > MAX_BODY_BYTES)) {
             return false;
         }
@@ -165,21 +168,15 @@ final class Batch {
     }
 
     private ByteBuffer body() {
-        var body = ByteBuffer.allocate(bytes);
         if (!isEnveloped) {
-            return body.put((byte) '{').put(attempts.get(0).fields).put((byte) '}').flip();
+            return ByteBuffer.wrap(utf8(attempts.get(0).fields.encode()));
         }
-        String separator = (isPatient ? "{\"patient\":true," : "{") + "\"operations\":[{\"op\":\"";
-        for (Attempt attempt : attempts) {
-            body.put(ascii(separator)).put(ascii(attempt.call.request.operation())).put(ascii("\","));
-            body.put(attempt.fields);
-            separator = "},{\"op\":\"";
-        }
-        return body.put(ascii("}]}")).flip();
+        List<String> operations = attempts.stream().map(attempt -> attempt.operation).toList();
+        return ByteBuffer.wrap(utf8(Fields.encodeBatch(isPatient, operations)));
     }
 
-    private static byte[] ascii(String text) {
-        return text.getBytes(StandardCharsets.ISO_8859_1);
+    private static byte[] utf8(String text) {
+        return text.getBytes(StandardCharsets.UTF_8);
     }
 
     private void end() {

@@ -1,42 +1,81 @@
 package ticketing;
 
-import java.nio.charset.StandardCharsets;
+import com.google.gson.stream.JsonWriter;
+import java.io.IOException;
+import java.io.StringWriter;
+import java.util.ArrayList;
+import java.util.List;
 
-/** Writes the members of a JSON object. Serializing a map with Gson would dominate a batched request. */
+/** The fields of a request, which Gson's streaming writer encodes. */
 final class Fields {
-    private final StringBuilder text = new StringBuilder(160);
+    /** A part of a JSON object. */
+    private interface Member {
+        void write(JsonWriter json) throws IOException;
+    }
 
-    /** Adds a field, unless its value is null. The name needs no escapes. */
-    Fields add(String name, Object value) {
-        if (value instanceof String string && isPlain(string)) {
-            start(name).append('"').append(string).append('"');
-        } else if (value != null) {
-            start(name).append(Transport.GSON.toJson(value));
-        }
-        return this;
+    private final List<Member> members = new ArrayList<>();
+
+    /** Returns the body of a batch whose operations are already encoded. */
+    static String encodeBatch(boolean isPatient, List<String> operations) {
+        return encodeObject(json -> {
+            if (isPatient) {
+                json.name("patient").value(true);
+            }
+            json.name("operations").beginArray();
+            for (String operation : operations) {
+                json.jsonValue(operation);
+            }
+            json.endArray();
+        });
+    }
+
+    /** Adds a field, unless its value is null. */
+    Fields add(String name, String value) {
+        return value == null ? this : add(json -> json.name(name).value(value));
     }
 
     Fields add(String name, long value) {
-        start(name).append(value);
+        return add(json -> json.name(name).value(value));
+    }
+
+    Fields add(String name, boolean value) {
+        return add(json -> json.name(name).value(value));
+    }
+
+    Fields add(String name, List<String> values) {
+        return add(json -> Transport.GSON.toJson(values, List.class, json.name(name)));
+    }
+
+    /** Returns the body of a request to the operation's own route. */
+    String encode() {
+        return encodeObject(this::write);
+    }
+
+    /** Returns an element of a batch. */
+    String encodeAs(String operation) {
+        return encodeObject(json -> write(json.name("op").value(operation)));
+    }
+
+    private Fields add(Member member) {
+        members.add(member);
         return this;
     }
 
-    /** Returns the members without the braces around them. */
-    byte[] bytes() {
-        return text.toString().getBytes(StandardCharsets.UTF_8);
-    }
-
-    private StringBuilder start(String name) {
-        return text.append(text.length() == 0 ? "\"" : ",\"").append(name).append("\":");
-    }
-
-    private static boolean isPlain(String string) {
-        for (int index = 0; index < string.length(); index++) {
-            char next = string.charAt(index);
-            if (next < ' ' || next == '"' || next == '\\') {
-                return false;
-            }
+    private void write(JsonWriter json) throws IOException {
+        for (Member member : members) {
+            member.write(json);
         }
-        return true;
+    }
+
+    private static String encodeObject(Member content) {
+        var text = new StringWriter(160);
+        try (var json = new JsonWriter(text)) {
+            json.beginObject();
+            content.write(json);
+            json.endObject();
+        } catch (IOException e) {
+            throw new AssertionError("a StringWriter cannot fail", e);
+        }
+        return text.toString();
     }
 }

@@ -4,7 +4,6 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import java.net.InetAddress;
-import java.nio.charset.StandardCharsets;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.concurrent.CompletableFuture;
@@ -32,8 +31,8 @@ class OverloadTest extends Fixture {
 
     /** Starts calls in one turn of the loop. A batch has room for 20 of them. */
     private List<Call> begin(String operation, String key, int count, long limitMs) {
-        String fields = "\"key\":\"" + key + "\",\"label\":\"" + "x".repeat(650) + "\"";
-        var payload = new Call.Payload(fields.getBytes(StandardCharsets.UTF_8), Call.RESPONSE_TIMEOUT_MS);
+        Fields fields = new Fields().add("key", key).add("label", "x".repeat(650));
+        var payload = new Call.Payload(fields, Call.RESPONSE_TIMEOUT_MS);
         var request = new Call.Request(operation, isRetry -> payload, reply -> true, Call::unlessBusy);
         var started = new ArrayList<Call>();
         onLoop(() -> {
