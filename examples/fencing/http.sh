@@ -1,8 +1,16 @@
 #!/bin/sh
 # Uploads standard input unless a newer holder has written the file. Usage: http.sh URL TOKEN
-# The file's first line stores the writer's token. Exits 1 if the token is stale, and 2 if the outcome is unknown.
+# The file's first line stores the writer's token. Exits 1 if the token is stale, 2 if the outcome is unknown, and 64
+# if the token or that line is not a positive integer.
 set -eu
 url=$1 token=$2
+
+# `[` fails on anything but an integer, which `if` would take for "not stale".
+require_token() {
+    [ "$1" -gt 0 ] 2>/dev/null || { echo "$2 is not a positive integer" >&2 && exit 64; }
+}
+
+require_token "$token" "the token '$token'"
 files=$(mktemp -d)
 trap 'rm -r "$files"' EXIT
 { echo "$token" && cat; } >"$files/new"
@@ -12,7 +20,9 @@ ask() { curl --silent --show-error --write-out '%{http_code}' "$@" "$url" || exi
 while :; do
     case $(ask --output "$files/old" --dump-header "$files/head") in
     200)
-        if [ "$(head -n 1 "$files/old")" -gt "$token" ]; then
+        seen=$(head -n 1 "$files/old")
+        require_token "$seen" "the first line of $url"
+        if [ "$seen" -gt "$token" ]; then
             echo "token $token is stale: a newer holder has written" >&2
             exit 1
         fi

@@ -1,5 +1,5 @@
 -- The highest token seen for each lock.
-CREATE TABLE lock_fence (key text PRIMARY KEY, token bigint NOT NULL);
+CREATE TABLE lock_fence (key text PRIMARY KEY, token bigint NOT NULL CHECK (token > 0));
 
 -- Call this first in every fenced transaction. The row stays locked until commit, so a newer holder waits for it.
 -- A stale token aborts the whole transaction.

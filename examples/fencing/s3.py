@@ -19,6 +19,8 @@ def status(error):
 
 
 def put_fenced(s3, bucket, key, token, body):
+    if not 0 < token < 2**64:
+        raise ValueError(f"the token {token} is not a positive 64-bit integer")
     while True:
         try:
             found = s3.get_object(Bucket=bucket, Key=key)
