@@ -13,18 +13,28 @@ import sys
 import time
 from pathlib import Path
 
-from harness import libraries, page, programs, replicated, standalone
+from harness import calls, generators, libraries, page, programs, release, replicated, standalone
 from harness.lab import ROOT, Lab, built
 
 LIBRARIES = [libraries.rust, libraries.go, libraries.node, libraries.python, libraries.java]
+CLIENTS = [calls.calls, release.release]
 STANDALONE = [standalone.loads, standalone.settings, standalone.postgresql]
 CLUSTER = [replicated.etcd, replicated.go_etcd, replicated.replication, replicated.renewals, replicated.failover]
 SIZES = [programs.memory, replicated.http_waiters, programs.minimal]
-SECTIONS = {section.__name__: section for section in [*LIBRARIES, *STANDALONE, *CLUSTER, *SIZES]}
+SECTIONS = {section.__name__: section for section in [*LIBRARIES, *CLIENTS, *STANDALONE, *CLUSTER, *SIZES]}
 
 
 def absolute(text: str) -> Path:
     return Path(text).resolve()
+
+
+def build(lab: Lab) -> None:
+    """Builds every load generator and the last release, so that a later run has little to compile."""
+    lab.tool("lock_load")
+    generators.go_competitors()
+    for tree in (ROOT, release.last_release().tree):
+        for generator in (generators.go, generators.java, generators.node):
+            generator(tree)
 
 
 def main(words: list[str]) -> None:
@@ -33,6 +43,7 @@ def main(words: list[str]) -> None:
     cluster = [section.__name__ for section in CLUSTER]
     parser.add_argument("--nodes", dest="only", action="store_const", const=cluster, help="measure only the cluster")
     parser.add_argument("--print", action="store_true", help="print the results without updating any file")
+    parser.add_argument("--build", action="store_true", help="build the programs, and measure nothing")
     parser.add_argument("--rounds", type=int, default=6)
     parser.add_argument("--seconds", type=float, default=1.5, help="duration of each load")
     parser.add_argument("--disk", type=absolute, default=ROOT / "target", help="directory on the disk to measure")
@@ -51,6 +62,9 @@ def main(words: list[str]) -> None:
     # This is the binary that we ship. A build of the workspace would add test features.
     program = options.program or built("--release", "--package=ticketing-cli", "--bin=ticketing")["ticketing"]
     lab = Lab(program, options.minimal, options.tools, options.disk, options.rounds, options.seconds)
+    if options.build:
+        build(lab)
+        return
     failed = []
     for name in options.only:
         start = time.monotonic()

@@ -1,5 +1,5 @@
-// Measures pairs of acquire and release. Usage: node main.mjs ticketing|redis HOST:PORT
-// For each line `TASKS SECONDS` on stdin, it prints the pairs per second and the CPU microseconds per pair.
+// Measures lock operations. Usage: node main.mjs ticketing|scoped|job|semaphore|watch|redis HOST:PORT
+// For each line `TASKS SECONDS` on stdin, it prints the operations per second and the CPU microseconds of each.
 // NODE_PATH must provide node-redis.
 import assert from "node:assert/strict";
 import { randomUUID } from "node:crypto";
@@ -9,40 +9,62 @@ import { Client } from "ticketing-client";
 
 const UNLOCK = "return redis.call('get', KEYS[1]) == ARGV[1] and redis.call('del', KEYS[1]) or 0";
 
+const noWork = () => {};
+
+/** Returns a system. `prepare` takes the client and a key, and returns a function that runs one operation. */
+const withClient = (prepare) => (address) => {
+  const client = new Client({ urls: [`http://${address}`] });
+  return { prepare: (key) => prepare(client, key), close: () => client.close() };
+};
+
 const systems = {
-  ticketing(address) {
-    const client = new Client({ urls: [`http://${address}`] });
-    async function pair(key) {
+  ticketing: withClient((client, key) => async () => {
+    const ticket = await client.acquire(key, { waitMs: 10_000 });
+    assert.equal(await ticket.release(), "released");
+  }),
+  scoped: withClient((client, key) => () => client.withLock(key, noWork)),
+  job: withClient((client, key) => {
+    let number = 0;
+    return async () => {
+      number++;
+      assert.equal((await client.once(key, number, noWork)).status, "ran");
+    };
+  }),
+  semaphore: withClient((client, key) => () => client.withLock(key, { limit: 5 }, noWork)),
+  watch: withClient((client, key) => {
+    const states = client.watch(key);
+    return async () => {
       const ticket = await client.acquire(key, { waitMs: 10_000 });
+      assert.equal((await states.next()).value.holderCount, 1);
       assert.equal(await ticket.release(), "released");
-    }
-    return { pair, close: () => client.close() };
-  },
+      assert.equal((await states.next()).value.holderCount, 0);
+    };
+  }),
   async redis(address) {
     const client = createRequire(import.meta.url)("redis").createClient({ url: `redis://${address}` });
     await client.connect();
     const script = await client.scriptLoad(UNLOCK);
-    async function pair(key) {
+    const prepare = (key) => async () => {
       const value = randomUUID();
       assert.equal(await client.set(key, value, { NX: true, PX: 30_000 }), "OK");
       assert.equal(await client.evalSha(script, { keys: [key], arguments: [value] }), 1);
-    }
-    return { pair, close: () => client.disconnect() };
+    };
+    return { prepare, close: () => client.disconnect() };
   },
 };
 
 const [system, address] = process.argv.slice(2);
-const { pair, close } = await systems[system](address);
+const { prepare, close } = await systems[system](address);
 for await (const line of createInterface({ input: process.stdin })) {
   const [tasks, seconds] = line.split(" ").map(Number);
   const [start, usage] = [performance.now(), process.cpuUsage()];
-  let pairs = 0;
-  const loop = async (key) => {
-    for (; performance.now() < start + seconds * 1000; pairs++) await pair(key);
+  let count = 0;
+  const loop = async (operation) => {
+    for (; performance.now() < start + seconds * 1000; count++) await operation();
   };
-  await Promise.all(Array.from({ length: tasks }, () => loop(randomUUID())));
+  await Promise.all(Array.from({ length: tasks }, () => loop(prepare(randomUUID()))));
   const { user, system } = process.cpuUsage(usage);
-  const rate = (1000 * pairs) / (performance.now() - start);
-  console.log(JSON.stringify({ rate, cpu_us: (user + system) / pairs }));
+  const rate = (1000 * count) / (performance.now() - start);
+  console.log(JSON.stringify({ rate, cpu_us: (user + system) / count }));
 }
 await close();

@@ -13,7 +13,7 @@ import socket
 import subprocess
 import tempfile
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 from typing import Any, TypeVar
 
@@ -57,12 +57,17 @@ def retry(attempt: Callable[[], T], pause: float = 0.1) -> T:
     return attempt()
 
 
+def children_cpu_us() -> float:
+    """Returns the CPU time of the child processes that have exited."""
+    usage = resource.getrusage(resource.RUSAGE_CHILDREN)
+    return (usage.ru_utime + usage.ru_stime) * 1e6
+
+
 def timed_json(*command: object) -> tuple[Any, float]:
     """Runs a command, and returns its output and its CPU time in microseconds."""
-    before = resource.getrusage(resource.RUSAGE_CHILDREN)
+    before = children_cpu_us()
     text = output(*command)
-    after = resource.getrusage(resource.RUSAGE_CHILDREN)
-    return json.loads(text), (after.ru_utime + after.ru_stime - before.ru_utime - before.ru_stime) * 1e6
+    return json.loads(text), children_cpu_us() - before
 
 
 @functools.cache
@@ -85,6 +90,12 @@ class Lab:
     rounds: int
     seconds: float
     cleanup: contextlib.ExitStack = dataclasses.field(default_factory=contextlib.ExitStack)
+
+    @contextlib.contextmanager
+    def scope(self, seconds: float | None = None) -> Iterator[Lab]:
+        """Provides a copy whose processes stop at the end of the block. `seconds` changes the length of its rounds."""
+        with contextlib.ExitStack() as cleanup:
+            yield dataclasses.replace(self, seconds=seconds or self.seconds, cleanup=cleanup)
 
     def tool(self, name: str) -> Path:
         """Returns the path of an example of ticketing-testkit."""
@@ -133,8 +144,12 @@ class Lab:
 
         return load
 
-    def generator(self, command: Sequence[object], system: str, port: int, tasks: int = 64, warm_up: float = 1) -> Load:
-        """Starts a library's load generator, and runs `tasks` for `warm_up` times the length of a round.
+    def generator(
+        self, command: Sequence[object], system: str, port: int, counts: Sequence[int] = (64, 1), warm_up: float = 1
+    ) -> Load:
+        """Starts a library's load generator, and warms it up for `warm_up` times the length of a round.
+
+        The numbers of tasks in `counts` share that time.
 
         The program takes the arguments `SYSTEM ADDRESS`. It answers each input line `TASKS SECONDS` with a line of JSON
         that has `rate` and `cpu_us`.
@@ -147,10 +162,11 @@ class Lab:
         def load(tasks: int, seconds: float = self.seconds) -> Sample:
             assert process.stdin
             assert process.stdout
-            process.stdin.write(f"{tasks} {seconds}\n".encode())
+            process.stdin.write(f"{tasks} {seconds:f}\n".encode())
             if not (line := process.stdout.readline()):
                 raise ChildProcessError(f"{' '.join(words)} failed")
             return dict(json.loads(line))
 
-        load(tasks, warm_up * self.seconds)
+        for tasks in counts:
+            load(tasks, warm_up * self.seconds / len(counts))
         return load

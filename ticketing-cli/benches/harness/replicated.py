@@ -2,21 +2,22 @@
 
 from __future__ import annotations
 
-import contextlib
-import dataclasses
 import json
 import resource
 from functools import partial
 from http.client import HTTPConnection
 
-from . import competitors, libraries
-from .lab import HOST, Lab, output, retry
+from . import competitors, generators, libraries
+from .lab import HOST, ROOT, Lab, output, retry
 from .rounds import Report, interleave, latencies, median, rate, ratio, spread, table
 from .servers import Cluster, bare_replication
 
-# For each added round trip between peers, in milliseconds: the number of keys, and whether the load uses HTTP.
-ETCD_LOADS = {0: [(64, False), (1, False), (64, True)], 2: [(64, False)], 50: [(64, False)]}
-TASKS = 64
+# For each added round trip between peers, in milliseconds: the numbers of tasks and keys, and whether they use HTTP.
+ETCD_LOADS = {
+    0: [(1, 1, False), (64, 64, False), (64, 1, False), (64, 64, True)],
+    2: [(64, 64, False)],
+    50: [(64, 64, False)],
+}
 HTTP_WAITERS = 5000
 
 
@@ -31,20 +32,19 @@ def replication(lab: Lab) -> Report:
 def etcd(lab: Lab) -> Report:
     report, rows = Report({}, ""), []
     for round_trip, loads in ETCD_LOADS.items():
-        with contextlib.ExitStack() as cleanup:
-            scoped = dataclasses.replace(lab, cleanup=cleanup)
+        with lab.scope() as scoped:
             cluster = Cluster(scoped, round_trip, has_http=True)
             etcd_ports = competitors.etcd(scoped, round_trip)
-            for keys, is_http in loads:
+            for tasks, keys, is_http in loads:
                 services = {"ticketing": [cluster.port()], "etcd": etcd_ports[:1]}
                 if is_http:
                     services = {"ticketing-http": cluster.http, "etcd-http": etcd_ports}
                 subjects = {
-                    name: partial(lab.lock_load(name, *ports, keys=keys), TASKS) for name, ports in services.items()
+                    name: partial(lab.lock_load(name, *ports, keys=keys), tasks) for name, ports in services.items()
                 }
                 ours, theirs = interleave(subjects, lab.rounds).values()
                 other = f"etcd {competitors.version('etcd')}, {'HTTP gateway' if is_http else 'gRPC lock service'}"
-                name = f"{TASKS} tasks" + " on one key" * (keys == 1) + " over HTTP" * is_http
+                name = f"{tasks} task{'s' * (tasks != 1)}" + " on one key" * (keys < tasks) + " over HTTP" * is_http
                 name += f", {round_trip} ms round trip between nodes" * (round_trip > 0)
                 report.results |= {name: ours, f"{name}: other": theirs}
                 report.comparisons.append([f"Three nodes, Rust, {name}", other, ratio(ours, theirs)])
@@ -55,11 +55,11 @@ def etcd(lab: Lab) -> Report:
 
 
 def go_etcd(lab: Lab) -> Report:
-    program, other, cluster = libraries.go_program(lab), libraries.go_competitors(lab), Cluster(lab, has_http=True)
-    ours = lab.generator([program], "ticketing", cluster.http[cluster.leader()])
-    theirs = lab.generator([other], "etcd", competitors.etcd(lab)[0])
+    program, other, cluster = generators.go(ROOT), generators.go_competitors(), Cluster(lab, has_http=True)
+    ours = lab.generator(program, "ticketing", cluster.http[cluster.leader()])
+    theirs = lab.generator(other, "etcd", competitors.etcd(lab)[0])
     name = f"etcd {competitors.version('etcd')}, `clientv3/concurrency`"
-    return libraries.compare(lab, "Three nodes, Go", name, [ours, theirs], [1, 64])
+    return libraries.compare(lab, "Three nodes, Go", name, [ours, theirs])
 
 
 def renewals(lab: Lab) -> Report:

@@ -3,8 +3,12 @@
 from __future__ import annotations
 
 import dataclasses
+import math
 import statistics
 from collections.abc import Callable, Iterable, Mapping, Sequence
+
+TAIL = 0.025
+"""The probability on each side of a confidence interval."""
 
 Sample = dict[str, float]
 """The figures of one run, such as `rate` and `p50`."""
@@ -66,6 +70,19 @@ def spread(values: Iterable[float]) -> str:
 def ratio(samples: Sequence[Sample], baseline: Sequence[Sample]) -> str:
     """Formats the spread of the rate ratios, each taken within one round."""
     return spread(one["rate"] / other["rate"] for one, other in zip(samples, baseline))
+
+
+def ratio_interval(samples: Sequence[Sample], baseline: Sequence[Sample]) -> str:
+    """Formats the median of the rate ratios with its 95 % confidence interval, which comes from the sign test."""
+    ratios = sorted(one["rate"] / other["rate"] for one, other in zip(samples, baseline))
+    count = len(ratios)
+    tails = (sum(math.comb(count, below) for below in range(rank + 1)) / 2**count for rank in range(1, count))
+    dropped = sum(tail <= TAIL for tail in tails)
+    return spread(ratios[dropped : count - dropped])
+
+
+def with_tasks(name: str, tasks: int) -> str:
+    return f"{name}, {tasks} task{'s' * (tasks != 1)}"
 
 
 def table(head: Sequence[str], rows: Iterable[Sequence[str]], labels: int = 1) -> str:

@@ -48,6 +48,14 @@ def standalone(lab: Lab, *options: str, variables: Sequence[str] = ()) -> Standa
     return Standalone(port, process.pid)
 
 
+def with_http(lab: Lab) -> tuple[int, int]:
+    """Starts a standalone server, and returns its client port and its HTTP port."""
+    http = free_port()
+    port = standalone(lab, f"--listen-http={HOST}:{http}").port
+    retry(lambda: socket.create_connection((HOST, http)).close())
+    return port, http
+
+
 def bare_replication(lab: Lab) -> int:
     """Starts the replication baseline and returns its port."""
     port = free_port()

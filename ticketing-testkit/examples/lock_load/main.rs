@@ -1,7 +1,8 @@
 //! One closed-loop load generator for Ticketing's tokio client and HTTP API, etcd's lock service and the `redis` crate.
 //!
-//! Prints the operations per second and the acquire latency in milliseconds as JSON.
+//! Prints the operations per second as JSON. A load of acquires and releases adds the acquire latency in milliseconds.
 
+mod calls;
 mod etcd;
 mod gateway;
 mod redis;
@@ -10,7 +11,7 @@ use std::num::NonZeroUsize;
 use std::time::{Duration, Instant};
 
 use clap::{Parser, ValueEnum};
-use ticketing_tokio::{AcquireOptions, Client, ClientBuilder, Released, Ticket};
+use ticketing_tokio::{AcquireOptions, Client, ClientBuilder, LockOptions, Released, Ticket};
 use tokio::task::JoinSet;
 
 type Result<T> = std::result::Result<T, Box<dyn std::error::Error + Send + Sync>>;
@@ -22,6 +23,14 @@ enum Service {
     Base,
     /// Ticketing's HTTP API
     TicketingHttp,
+    /// Ticketing's `with_lock`
+    Scoped,
+    /// Ticketing's `once`
+    Job,
+    /// Ticketing's `with_lock` on a semaphore
+    Semaphore,
+    /// Ticketing, with a watch that reads each acquire and release
+    Watch,
     Etcd,
     /// etcd's HTTP gateway
     EtcdHttp,
@@ -69,21 +78,33 @@ impl Locker for Client {
 async fn main() -> Result<()> {
     let arguments = Arguments::parse();
     let tasks = arguments.tasks.get();
+    let address = &arguments.address;
     match arguments.service {
-        Service::Etcd => return measure(etcd::sessions(&arguments.address, tasks).await?, &arguments).await,
-        Service::Redis => {
-            return measure(redis::sessions(&arguments.address, tasks).await?, &arguments).await;
+        Service::Ticketing | Service::Base => {
+            measure(vec![connect(&arguments).await?; tasks], &arguments).await
         }
         Service::TicketingHttp | Service::EtcdHttp => {
             let is_etcd = arguments.service == Service::EtcdHttp;
-            return measure(gateway::sessions(&arguments.address, tasks, is_etcd).await?, &arguments).await;
+            measure(gateway::sessions(address, tasks, is_etcd).await?, &arguments).await
         }
-        Service::Ticketing | Service::Base => {}
+        Service::Scoped => {
+            calls::scoped(connect(&arguments).await?, LockOptions::renewing(), &arguments).await
+        }
+        Service::Job => calls::job(connect(&arguments).await?, &arguments).await,
+        Service::Semaphore => {
+            calls::scoped(connect(&arguments).await?, LockOptions::renewing().limit(5), &arguments).await
+        }
+        Service::Watch => calls::watch(connect(&arguments).await?, &arguments).await,
+        Service::Etcd => measure(etcd::sessions(address, tasks).await?, &arguments).await,
+        Service::Redis => measure(redis::sessions(address, tasks).await?, &arguments).await,
     }
+}
+
+async fn connect(arguments: &Arguments) -> Result<Client> {
     let builder = ClientBuilder::new().address(&*arguments.address);
     let client = builder.base_protocol(arguments.service == Service::Base).build()?;
     tokio::time::timeout(Duration::from_secs(10), client.wait_ready()).await??;
-    measure(vec![client; tasks], &arguments).await
+    Ok(client)
 }
 
 async fn measure(lockers: Vec<impl Locker>, arguments: &Arguments) -> Result<()> {

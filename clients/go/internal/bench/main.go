@@ -1,7 +1,7 @@
 // Command bench is the Go load generator of ticketing-cli/benches/performance.py. Usage: bench SYSTEM ADDRESS
 //
-// For each line "TASKS SECONDS" of its input, it prints the rate of lock and unlock pairs, and its own CPU time
-// per pair. Any failed request ends it. CPUPROFILE names a file for a profile.
+// For each line "TASKS SECONDS" of its input, it prints the rate of operations, and its own CPU time per
+// operation. Any failed request ends it. CPUPROFILE names a file for a profile.
 package main
 
 import (
@@ -19,7 +19,7 @@ import (
 	"time"
 )
 
-// A system prepares a key, and returns a function that locks and unlocks it.
+// A system prepares a key, and returns a function that locks and unlocks it once.
 type system func(key string) func()
 
 func check(err error) {

@@ -11,16 +11,21 @@ import java.util.concurrent.Callable;
 import java.util.concurrent.Executors;
 
 /**
- * Measures pairs of an acquire and a release. Its arguments are {@code ticketing HOST:PORT}. For each input
- * line {@code TASKS SECONDS}, it prints the pairs per second and the process's CPU time per pair.
+ * Measures lock operations. Its arguments are {@code ticketing|scoped|job|semaphore|watch HOST:PORT}. For
+ * each input line {@code TASKS SECONDS}, it prints the operations per second and the CPU time of each.
  */
 final class Bench {
     private static final LockOptions OPTIONS = new LockOptions().waitFor(Duration.ofSeconds(10));
 
+    private interface Operation {
+        /** Runs one operation. The numbers rise from 1. */
+        void run(long number) throws InterruptedException;
+    }
+
     private Bench() { }
 
     public static void main(String[] args) throws Exception {
-        LockOptions.check(args.length == 2 && args[0].equals("ticketing"), "usage: ticketing HOST:PORT");
+        LockOptions.check(args.length == 2, "usage: SYSTEM HOST:PORT");
         var system = (OperatingSystemMXBean) ManagementFactory.getOperatingSystemMXBean();
         var threads = Executors.newCachedThreadPool(Transport::daemon);
         var input = new Scanner(System.in).useLocale(Locale.ROOT);
@@ -30,29 +35,59 @@ final class Bench {
                 long length = (long) (input.nextDouble() * 1e9);
                 long cpu = system.getProcessCpuTime();
                 long start = System.nanoTime();
-                Callable<Long> task = () -> runUntil(client, start + length);
-                long pairs = 0;
+                Callable<Long> task = () -> runUntil(prepare(client, args[0]), start + length);
+                long total = 0;
                 for (var count : threads.invokeAll(Collections.nCopies(tasks, task))) {
-                    pairs += count.get();
+                    total += count.get();
                 }
-                double rate = pairs * 1e9 / (System.nanoTime() - start);
-                double micros = (system.getProcessCpuTime() - cpu) / 1e3 / pairs;
+                double rate = total * 1e9 / (System.nanoTime() - start);
+                double micros = (system.getProcessCpuTime() - cpu) / 1e3 / total;
                 System.out.println(
                         String.format(Locale.ROOT, "{\"rate\": %.1f, \"cpu_us\": %.2f}", rate, micros));
             }
         }
     }
 
-    private static long runUntil(Client client, long end) throws InterruptedException {
+    private static Operation prepare(Client client, String name) {
         String key = "bench/" + UUID.randomUUID();
-        long pairs = 0;
+        return switch (name) {
+            case "ticketing" -> number -> expect(Ticket.Release.RELEASED,
+                    client.acquire(key, OPTIONS).release());
+            case "scoped" -> scoped(client, key, new LockOptions());
+            case "job" -> number -> expect(OnceResult.Status.RAN,
+                    client.once(key, number, new OnceOptions(), ticket -> null).status());
+            case "semaphore" -> scoped(client, key, new LockOptions().limit(5));
+            case "watch" -> watched(client, key);
+            default -> throw new IllegalArgumentException("unknown system " + name);
+        };
+    }
+
+    private static Operation scoped(Client client, String key, LockOptions options) {
+        return number -> client.withLock(key, options, ticket -> null);
+    }
+
+    private static Operation watched(Client client, String key) {
+        Watch watch = client.watch(key);
+        return number -> {
+            Ticket ticket = client.acquire(key, OPTIONS);
+            expect(1, watch.next().holderCount());
+            expect(Ticket.Release.RELEASED, ticket.release());
+            expect(0, watch.next().holderCount());
+        };
+    }
+
+    private static void expect(Object expected, Object actual) {
+        if (!expected.equals(actual)) {
+            throw new IllegalStateException("expected " + expected + ", but got " + actual);
+        }
+    }
+
+    private static long runUntil(Operation operation, long end) throws InterruptedException {
+        long count = 0;
         do {
-            Ticket.Release result = client.acquire(key, OPTIONS).release();
-            if (result != Ticket.Release.RELEASED) {
-                throw new IllegalStateException("a release was " + result);
-            }
-            pairs++;
+            count++;
+            operation.run(count);
         } while (System.nanoTime() - end < 0);
-        return pairs;
+        return count;
     }
 }
