@@ -435,6 +435,10 @@ impl StateStore for StateDir {
     }
 }
 
+/// Ends the advice for a lost state file. Nobody knows the last token then, and a guess can be too low.
+const TOKENS_AFTER_LOSS: &str =
+    "the tokens then start from the clock, so set --first-token only if they were ahead of it";
+
 /// Returns the first token to grant, given the directory's state and `--first-token`.
 fn first(path: &Path, found: Option<Found>, given: Option<u64>) -> Result<u64, Failure> {
     let Some(Found { state, is_copy }) = found else { return given.map_or_else(first_token::from_clock, Ok) };
@@ -589,8 +593,8 @@ fn read(path: &Path) -> Result<Option<Found>, Failure> {
             SYSTEM,
             format_args!(
                 "{shown} {fault}, so the granted tokens and held locks are unknown; to start without it, \
-                 wait for all leases to expire ({longest} s unless longer ones were allowed), remove the \
-                 file, and set --first-token above every token ever granted"
+                 wait for all leases to expire ({longest} s unless longer ones were allowed), and remove the \
+                 file; {TOKENS_AFTER_LOSS}"
             ),
         )
     })

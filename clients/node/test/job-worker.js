@@ -3,4 +3,7 @@ import { Client } from "ticketing-client";
 
 const [url, code, mode] = process.argv.slice(2);
 const options = { atMostOnce: mode === "at-most-once" };
-await new Client({ urls: [url] }).oncePer("k", 86_400_000, options, () => process.exit(Number(code)));
+const exit = () => process.exit(Number(code));
+// In the mode "recording", the work has returned by then.
+const work = mode === "recording" ? () => void setTimeout(exit) : exit;
+await new Client({ urls: [url] }).oncePer("k", 86_400_000, options, work);

@@ -300,6 +300,16 @@ test("work that exits the process is not recorded, and exits 82 instead of 0 if 
   }
 });
 
+test("an exit while a job is being recorded is not a success", async (t) => {
+  const { urls, expect } = await start(t);
+  const output = execute("job-worker.js", [urls[0], 0, "recording"], "UTC").catch((error) => error);
+  (await expect("acquire")).grant();
+  (await expect("advance")).respond(200, { number: 0, token: 0, due: 0 });
+  const { code = 0, stderr } = await output;
+  assert.equal(code, runtime === "bun" ? 0 : 82);
+  assert.match(stderr, /its success may not be recorded/);
+});
+
 test("the local zone is that of TZ, or else invalid", async () => {
   // The runtimes differ in the forms that they follow.
   for (const [TZ, ...accepted] of [

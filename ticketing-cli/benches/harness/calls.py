@@ -18,6 +18,9 @@ HELD_KEYS = [10, 100_000]
 BATCH = 4000
 GRANT_BYTES = 34
 
+Start = Callable[[Lab, str, int], Load]
+"""Starts a load, given the name of a call and a port."""
+
 
 def held_key(number: int) -> str:
     return f"held/{number:011d}"
@@ -36,8 +39,8 @@ def hold(port: int, keys: int) -> None:
                 raise ConnectionError(f"the server did not grant {keys} keys")
 
 
-def measure(lab: Lab, client: str, start: Callable[[Lab, str, int], Load], *, is_http: bool = False) -> Results:
-    """Measures one client on its own servers. `start` takes the name of a call and a port."""
+def measure(lab: Lab, client: str, start: Start, *, is_http: bool = False) -> Results:
+    """Measures one client on its own servers."""
     with lab.scope(seconds=lab.seconds / 6) as brief:
         ports, subjects = {keys: with_http(brief) for keys in HELD_KEYS}, {}
         for title, name in CALLS.items():
@@ -54,12 +57,12 @@ def measure(lab: Lab, client: str, start: Callable[[Lab, str, int], Load], *, is
         return results
 
 
-def library(command: generators.Command, warm_up: float) -> Callable[[Lab, str, int], Load]:
+def library(command: generators.Command, warm_up: float) -> Start:
     return lambda lab, name, port: lab.generator(command, name, port, [1], warm_up)
 
 
 def calls(lab: Lab) -> Report:
-    clients = {
+    clients: dict[str, tuple[Start, bool]] = {
         "CLI": (cli.call, False),
         "Rust": (Lab.lock_load, False),
         "Python": (library(generators.python(ROOT), 1), False),

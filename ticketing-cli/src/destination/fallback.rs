@@ -4,6 +4,7 @@ use std::env;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
+use ticketing_program::input::parse_server_address;
 use ticketing_program::{Escaped, KnownVariables};
 use ticketing_proto::address::host_of;
 use ticketing_proto::limits::DEFAULT_PORT;
@@ -39,11 +40,11 @@ pub(crate) fn check_default_admin_api(address: &str) -> Result<(), Failure> {
     )))
 }
 
-/// Returns whether `address` is one loopback address, with or without a port.
+/// Returns whether `address` is one server on a loopback address.
 fn is_on_this_host(address: &str) -> bool {
-    let ip = address.parse().map(|address: SocketAddr| address.ip()).or_else(|_| address.parse());
-    let is_localhost = host_of(address) == "localhost";
-    ip.is_ok_and(|ip| ip.is_loopback()) || is_localhost && !address.contains(',')
+    let Ok(address) = parse_server_address(address) else { return false };
+    address.parse().is_ok_and(|address: SocketAddr| address.ip().is_loopback())
+        || host_of(&address) == "localhost"
 }
 
 fn find_sign() -> Option<String> {
@@ -73,7 +74,7 @@ mod tests {
 
     #[test]
     fn only_one_loopback_address_is_on_this_host() {
-        for address in ["127.0.0.1:5225", "127.0.0.2", "[::1]:5225", "localhost", "localhost:5225"] {
+        for address in ["5225", "127.0.0.1:5225", "127.0.0.2", "[::1]:5225", "localhost", "localhost:5225"] {
             assert!(is_on_this_host(address), "{address}");
         }
         for address in ["", "10.0.0.1:5225", "lock1", "localhost:5225,lock1:5225"] {

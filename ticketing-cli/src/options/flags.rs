@@ -98,7 +98,7 @@ fn serve_about() -> String {
 ///
 /// If a hostname has several addresses, the first one that responds is timed. Finally, all addresses are asked
 /// for one random key. The ping fails if several grant it, because they then belong to different services.
-/// Like every client, it also refuses a standalone server in a list of several entries.
+/// It also refuses a standalone server in a list of several entries, unless that server has --base-protocol.
 #[derive(Args, Debug)]
 #[command(after_long_help = PING_EXIT_CODES)]
 pub(crate) struct PingArgs {

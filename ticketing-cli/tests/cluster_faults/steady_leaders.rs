@@ -114,6 +114,19 @@ fn no_leader_is_suspected_when_all_links_lose_packets() {
 
 #[test]
 #[ignore = "real-time faults: .ci/full faults"]
+fn a_leader_that_becomes_distant_is_replaced_at_most_once() {
+    let cluster = start_with_leader_1(Cluster::new(""));
+    let holder = Holder::start(&cluster, "--lease 10 held");
+    let term = || cluster.status(2)["node"]["term"].as_u64().unwrap();
+    let before = term();
+    impair(&cluster, &[2, 3], |link| link.round_trip = ms(250));
+    sleep(2 * OBSERVED);
+    holder.finish();
+    assert!(term() <= before + 1, "the term rose from {before} to {}", term());
+}
+
+#[test]
+#[ignore = "real-time faults: .ci/full faults"]
 fn a_leader_that_has_always_been_distant_stays() {
     let cluster = Cluster::new("");
     impair(&cluster, &[2, 3], |link| link.round_trip = ms(250));

@@ -103,6 +103,10 @@ fn lost_or_damaged_state_stops_the_server_until_an_operator_decides() {
     };
     fs::remove_file(files.path("state/tokens")).unwrap();
     refuses("tokens is missing although the directory has checkpoints");
+    let saved = files.write("saved", stdout(&offline("export", &state, &[])));
+    let restored = files.text("restored");
+    assert_exit(&offline("import", &restored, &[&saved]), 0, "");
+    assert_eq!(record(&start(&restored, &[]).server, "job", 0), Ok(7));
     assert_eq!(record(&start(&state, &["--first-token", "9000000000000000"]).server, "job", 0), Ok(7));
 
     let export = files.write("export", stdout(&offline("export", &state, &[])));

@@ -11,7 +11,7 @@ use ticketing_proto::lock::Checkpoints;
 
 use super::disk::System;
 use super::store::{Contents, STORE, Store, WatchedStore};
-use super::{LOCK, STATE, StateDir, has_node_log, read};
+use super::{LOCK, STATE, StateDir, TOKENS_AFTER_LOSS, has_node_log, read};
 use crate::failure::{Failure, SYSTEM};
 
 /// The checkpoints in a standalone server's directory.
@@ -44,8 +44,9 @@ impl Stored {
                 SYSTEM,
                 format_args!(
                     "{} is missing although the directory has checkpoints, so the granted tokens and held locks \
-                     are unknown; to start without it, wait for all leases to expire, and set --first-token \
-                     above every token ever granted (at least {highest})",
+                     are unknown; to start without it, wait for all leases to expire, run `ticketing checkpoints \
+                     export --state-dir` on this directory, and import the result into an empty one; \
+                     {TOKENS_AFTER_LOSS}",
                     path.join(STATE).display()
                 ),
             ));

@@ -88,8 +88,9 @@ fn a_leader_stays_when_all_links_stall_together() {
 
 #[test]
 fn a_leader_stays_when_all_links_lose_packets() {
-    for percent in [3, 7, 12, 20] {
-        // At the higher rates, a follower's election timer expires now and then.
+    assert_stays(lossy_links(BAD, &LINKS, 3));
+    for percent in [7, 12, 20] {
+        // At these rates, a follower's election timer expires now and then.
         let report = play(&plan(lossy_links(BAD, &LINKS, percent)));
         assert_eq!(report.tally.suspects, 0, "at {percent} %");
     }
@@ -136,6 +137,17 @@ fn a_leader_on_a_lossy_link_stays_while_a_follower_is_down() {
     let mut faults = lossy_node(BAD, 1, 25, END);
     faults.push((BAD, Fault::Crash { node: 3, has_power: true, lasts: END }));
     assert_stays(faults);
+}
+
+/// Nodes 2 and 3 are no quorum, so they keep asking each other and holding back entries. Every commit needs one of them.
+#[test]
+fn a_suspect_that_only_a_minority_has_lost_keeps_committing() {
+    let mut faults = vec![(ms(4000), Fault::Crash { node: 5, has_power: true, lasts: END })];
+    faults.extend([2, 3].map(|from| (BAD, Fault::SlowLink { from, to: 1, by: ms(700), lasts: END })));
+    let loads = vec![acquires(20, BAD..END)];
+    let report = play(&Plan { nodes: 5, election_timeout: ms(2000), loads, ..plan(faults) });
+    assert_eq!(leaders(&report), [1]);
+    assert!(report.failures.is_empty(), "{:?}", report.failures);
 }
 
 #[test]
