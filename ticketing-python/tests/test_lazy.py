@@ -11,7 +11,7 @@ import sys
 import threading
 import time
 import unittest
-from concurrent.futures import Future, ProcessPoolExecutor, ThreadPoolExecutor
+from concurrent.futures import CancelledError, Future, ProcessPoolExecutor, ThreadPoolExecutor
 from contextlib import closing
 from functools import partial
 from types import SimpleNamespace
@@ -468,6 +468,16 @@ class Async(LazyTest):
                 self.assertEqual(list(await self.job(make)), [7])
 
         self.check(test)
+
+    def test_cancelled_task_in_the_result_is_an_error_and_does_not_cancel_the_caller(self) -> None:
+        async def test():
+            task = asyncio.create_task(asyncio.sleep(PATIENCE))
+            task.cancel()
+            with self.assertRaisesRegex(CancelledError, "wrap it in an object"):
+                await self.job(lambda: [task])
+
+        self.check(test)
+        self.assertIs(self.next_status(), RAN)
 
     def test_cancelled_call_holds_the_lock_until_a_running_future_has_ended(self) -> None:
         has_started = threading.Event()

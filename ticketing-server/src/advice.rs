@@ -200,7 +200,8 @@ fn slowness(Member { id, fault, silent_seconds, .. }: &Member) -> String {
     let silence = silent_seconds.unwrap_or_default();
     format!(
         "Node {id} has not responded to a status query ({fault}), but the leader heard from it {silence:.1} s \
-         ago. If this persists, check its CPU, disk and log."
+         ago. If this persists, check its link, CPU, disk and log. If other nodes are slow too, start with \
+         the leader's link."
     )
 }
 

@@ -60,13 +60,21 @@ function hasOutputLeft(stream: Transform): boolean {
   return stream.readable && !isSink;
 }
 
-/** Finds the result of `items.map(async …)`. */
+/** Finds the result of `items.map(async …)`, also in nested arrays and sets. */
 function promisesIn(value: unknown): Promise<unknown>[] {
   const promises: Promise<unknown>[] = [];
-  if (!Array.isArray(value) && !types.isSet(value)) return promises;
-  // The `filter` of an array's subclass would call its constructor.
-  for (const item of value) {
-    if (types.isPromise(item)) promises.push(item);
+  if (!isCollection(value)) return promises;
+  // The loop also visits the collections that it adds, each of them once.
+  const collections = new Set([value]);
+  for (const collection of collections) {
+    for (const item of collection) {
+      if (types.isPromise(item)) promises.push(item);
+      else if (isCollection(item)) collections.add(item);
+    }
   }
   return promises;
+}
+
+function isCollection(value: unknown): value is Iterable<unknown> {
+  return Array.isArray(value) || types.isSet(value);
 }

@@ -199,7 +199,9 @@ test("a scoped call keeps its lock until the promises that its work returns have
     const [started, pending] = [latch(), latch()];
     const work = () => {
       started.open();
-      return [1, Promise.reject(failure), pending];
+      const result = [1, Promise.reject(failure), [new Set([pending])]];
+      result.push(result);
+      return result;
     };
     const failed = assert.rejects(scope(client, work), failure);
     (await expect("acquire")).grant();

@@ -86,8 +86,8 @@ impl Timing {
         let limit = self.max_round_trip();
         (round_trip > limit).then(|| {
             format!(
-                "slow peer link: the round trip to node {peer} takes {} ms, but election-timeout = {} allows {} ms; set \
-                 election-timeout to at least {} on all nodes",
+                "slow peer link: the round trip to node {peer} takes {} ms, but election-timeout = {} allows {} ms; check \
+                 both nodes' links for packet loss, or set election-timeout to at least {} on all nodes",
                 round_trip.as_millis(),
                 self.0.as_secs_f64(),
                 limit.as_millis(),

@@ -73,6 +73,6 @@ fn is_durable(server: &dyn ServerAdmin, receipt: Receipt) -> Result<bool> {
 
 fn unknown() -> ApiError {
     let why = "the change may or may not take effect, because a write failed or the leader changed; check the \
-               server's log and repeat it";
+               result, and repeat the change if necessary";
     ApiError(StatusCode::GATEWAY_TIMEOUT, why.to_owned())
 }

@@ -21,6 +21,7 @@ T = TypeVar("T")
 MAX_ITEMS = 1_000_000  # of a lazy iterator, which may be endless
 
 _UNKNOWN_CALLS = "the client cannot wait for the remaining calls of the returned `Executor.map`"
+_WRAP = "to return unfinished work on purpose, wrap it in an object, such as a dict"
 _FUTURES = (Future, asyncio.Future)
 _PLAIN = {str, bytes, int, float, dict, type(None)}  # skipped quickly, because a result may have millions
 
@@ -35,7 +36,7 @@ def check_eager(name: str, function: object) -> None:
 
 
 def _refusal(reason: str) -> TypeError:
-    return TypeError(f"{reason}; to return unfinished work on purpose, wrap it in an object, such as a dict")
+    return TypeError(f"{reason}; {_WRAP}")
 
 
 def finish(value: T, scope: Scope) -> T:
@@ -146,7 +147,8 @@ class _Parts:
         """Takes the outcome of a finished future, whose result may have further parts."""
         if future.cancelled():
             if self.error is None:
-                self.fail(CancelledError() if isinstance(future, Future) else asyncio.CancelledError())
+                # asyncio's `CancelledError` would end the calling task in silence.
+                self.fail(CancelledError(f"a returned future was cancelled; {_WRAP}"))
         elif (error := future.exception()) is not None:
             self.fail(error)
         else:

@@ -3,6 +3,8 @@ package ticketing;
 import java.util.ArrayList;
 import java.util.Arrays;
 import java.util.Collection;
+import java.util.Collections;
+import java.util.IdentityHashMap;
 import java.util.List;
 import java.util.concurrent.CancellationException;
 import java.util.concurrent.CompletableFuture;
@@ -62,22 +64,38 @@ final class LazyResults {
     }
 
     /**
-     * Waits for a future or a collection of them, and returns the first failure or null. Cancelling a future
-     * would not show that its work has stopped, so an interruption only runs a task, and stays pending.
+     * Waits for a future or for those in nested collections and arrays, and returns the first failure or
+     * null. Cancelling a future would not show that its work has stopped, so an interruption only runs a
+     * task, and stays pending.
      */
     private static RuntimeException await(Object value, Runnable onInterrupt) {
-        // Another library's collection may load its elements lazily.
-        if (!(value instanceof Collection<?> elements) || elements.getClass().getClassLoader() != null) {
+        if (elementsOf(value) == null) {
             return awaitOne(value, onInterrupt);
         }
+        var seen = Collections.newSetFromMap(new IdentityHashMap<>());
+        var parts = new ArrayList<>(List.of(value));
         RuntimeException first = null;
-        for (Object element : elements.toArray()) {
-            RuntimeException failure = awaitOne(element, onInterrupt);
-            if (first == null) {
-                first = failure;
+        for (int next = 0; next < parts.size(); next++) {
+            Object part = parts.get(next);
+            Collection<?> elements = elementsOf(part);
+            if (elements == null) {
+                RuntimeException failure = awaitOne(part, onInterrupt);
+                first = first == null ? failure : first;
+            } else if (seen.add(part)) {
+                parts.addAll(elements);
             }
         }
         return first;
+    }
+
+    /** Returns the elements of an array or a collection of the JDK, and otherwise null. */
+    private static Collection<?> elementsOf(Object value) {
+        if (value instanceof Object[] array) {
+            return Arrays.asList(array);
+        }
+        // Another library's collection may load its elements lazily.
+        boolean isOfJdk = value instanceof Collection && value.getClass().getClassLoader() == null;
+        return isOfJdk ? (Collection<?>) value : null;
     }
 
     private static RuntimeException awaitOne(Object value, Runnable onInterrupt) {

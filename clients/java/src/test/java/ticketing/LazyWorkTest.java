@@ -71,7 +71,8 @@ class LazyWorkTest extends Fixture {
     @Test
     void scopedCallKeepsItsLockUntilItsFuturesAreDone() throws Exception {
         var task = new FutureTask<>(() -> "done");
-        var futures = List.of(task, future.minimalCompletionStage());
+        var futures = new ArrayList<Object>(List.of(task));
+        futures.add(List.of(futures, new Object[] {null, future.minimalCompletionStage()}));
         var pending = scope(DEFAULTS, returning(futures));
         task.run();
         renew(working.get());
