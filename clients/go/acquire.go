@@ -148,10 +148,7 @@ func (a *acquisition) awaitGrant(ctx context.Context, now time.Duration) (*reply
 	limit := a.client.limit(max(a.waitUntil-now, 0) + settleTimeout)
 	for {
 		id := a.id
-		isGrant := func(r *reply) bool {
-			isOurs := strings.EqualFold(strings.ReplaceAll(r.RequestID, "-", ""), id)
-			return isOurs && r.Token != nil && r.hasValidity()
-		}
+		isGrant := func(r *reply) bool { return isSameID(r.RequestID, id) && r.Token != nil && r.hasValidity() }
 		r, inDoubt, err := a.client.transport.call(ctx, limit, request{"acquire", a.build, isGrant, anyCode})
 		a.inDoubt = a.inDoubt || inDoubt
 		if err != nil {
@@ -176,6 +173,17 @@ func (a *acquisition) awaitGrant(ctx context.Context, now time.Duration) (*reply
 			return nil, r.err()
 		}
 	}
+}
+
+// isSameID reports whether a server's UUID has the hexadecimal digits of id. It allocates nothing.
+func isSameID(uuid, id string) bool {
+	for group := ""; uuid != ""; id = id[len(group):] {
+		group, uuid, _ = strings.Cut(uuid, "-")
+		if len(group) > len(id) || !strings.EqualFold(group, id[:len(group)]) {
+			return false
+		}
+	}
+	return id == ""
 }
 
 // build polls briefly until a node has responded, and then for at most half of the remaining wait. A frozen

@@ -15,7 +15,11 @@ type fields struct {
 	Shared    bool     `json:"shared,omitempty"`
 	Position  string   `json:"position,omitempty"`
 	Version   string   `json:"version,omitempty"`
+	*jobFields
+}
 
+// jobFields are behind a pointer, so that the frequent requests neither allocate nor copy them.
+type jobFields struct {
 	Number *uint64 `json:"number,omitempty"`
 	Time   *uint64 `json:"time,omitempty"`
 	Due    uint64  `json:"due,omitempty"`

@@ -38,3 +38,14 @@ func TestSizeCoversTheEncodingOfEveryBatchedOperation(t *testing.T) {
 		}
 	}
 }
+
+func TestAnEchoedIDMayHaveDashesAndCapitals(t *testing.T) {
+	for uuid, expected := range map[string]bool{
+		"01ab23cd": true, "01AB-23cd": true, "01-ab--23cd-": true,
+		"": false, "01ab": false, "01ab-23ce": false, "01ab-23cd-0": false, "01ab23cd0": false,
+	} {
+		if isSameID(uuid, "01ab23cd") != expected {
+			t.Errorf("isSameID(%q) is not %v", uuid, expected)
+		}
+	}
+}

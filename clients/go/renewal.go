@@ -48,7 +48,6 @@ func (t *Ticket) start(parent context.Context, options Options) {
 	}
 	t.budgetUntil = now + options.MinWorkBudget
 	t.renewAt = t.validUntil - t.lease*2/3
-	t.timer = time.AfterFunc(never, t.wake)
 	t.client.tickets.add(t, now)
 	t.tick(now)
 }
@@ -101,7 +100,12 @@ func (t *Ticket) tick(now time.Duration) {
 			go t.renew()
 		}
 	}
-	t.timer.Reset(min(t.renewAt, t.signalAt(), t.holdUntil) - now)
+	delay := min(t.renewAt, t.signalAt(), t.holdUntil) - now
+	if t.timer == nil {
+		t.timer = time.AfterFunc(delay, t.wake)
+	} else {
+		t.timer.Reset(delay)
+	}
 }
 
 func (t *Ticket) renew() {

@@ -110,6 +110,7 @@ func (j *job) send(ticket *Ticket, reason string) {
 // request returns the advance that carries content. A success without a due time suits any server.
 func (j *job) request(ticket *Ticket, content report) request {
 	body := ticket.fields()
+	body.jobFields = &jobFields{}
 	body.RequestID = *ticket.id
 	body.Number = &content.number
 	body.Result = content.result

@@ -141,7 +141,9 @@ func (t *Ticket) end(cause error) {
 	if t.cancelWork != nil {
 		t.cancelWork(cause)
 	}
-	t.timer.Stop()
+	if t.timer != nil {
+		t.timer.Stop()
+	}
 	t.client.tickets.remove(t)
 }
 

@@ -46,9 +46,9 @@ def watch(lab: Lab, port: int) -> Load:
             raise ChildProcessError(f"the watch printed {line!r} instead of a state with {holders} holders")
 
     def operation() -> None:
-        token = output(lab.program, "acquire", *target).split()[0]
+        ticket = output(lab.program, "acquire", *target)
         expect(1)
-        output(lab.program, "release", *target, token)
+        output(lab.program, "release", *target, stdin=ticket)
         expect(0)
 
     expect(0)

@@ -38,10 +38,10 @@ def free_port() -> int:
             return port
 
 
-def output(*command: object) -> str:
+def output(*command: object, stdin: str | None = None) -> str:
     """Runs a command and returns its stdout."""
     words = list(map(str, command))
-    result = subprocess.run(words, capture_output=True, text=True, cwd=ROOT, check=False)
+    result = subprocess.run(words, input=stdin, capture_output=True, text=True, cwd=ROOT, check=False)
     if result.returncode != 0:
         raise ChildProcessError(f"{' '.join(words)} failed:\n{result.stdout[-2000:]}{result.stderr}")
     return result.stdout
