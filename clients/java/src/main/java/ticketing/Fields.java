@@ -2,7 +2,7 @@ package ticketing;
 
 import com.google.gson.stream.JsonWriter;
 import java.io.IOException;
-import java.io.StringWriter;
+import java.io.Writer;
 import java.util.ArrayList;
 import java.util.List;
 
@@ -11,6 +11,36 @@ final class Fields {
     /** A part of a JSON object. */
     private interface Member {
         void write(JsonWriter json) throws IOException;
+    }
+
+    /** Replaces {@code StringWriter}, which takes a lock for each of Gson's many small writes. */
+    private static final class Text extends Writer {
+        final StringBuilder builder = new StringBuilder(160);
+
+        @Override
+        public void write(int character) {
+            builder.append((char) character);
+        }
+
+        @Override
+        public void write(String text, int start, int length) {
+            if (length == text.length()) {
+                builder.append(text); // Only a whole string is copied in bulk.
+            } else {
+                builder.append(text, start, start + length);
+            }
+        }
+
+        @Override
+        public void write(char[] text, int start, int length) {
+            builder.append(text, start, length);
+        }
+
+        @Override
+        public void flush() { }
+
+        @Override
+        public void close() { }
     }
 
     private final List<Member> members = new ArrayList<>();
@@ -68,14 +98,14 @@ final class Fields {
     }
 
     private static String encodeObject(Member content) {
-        var text = new StringWriter(160);
+        var text = new Text();
         try (var json = new JsonWriter(text)) {
             json.beginObject();
             content.write(json);
             json.endObject();
         } catch (IOException e) {
-            throw new AssertionError("a StringWriter cannot fail", e);
+            throw new AssertionError("a StringBuilder cannot fail", e);
         }
-        return text.toString();
+        return text.builder.toString();
     }
 }
