@@ -584,11 +584,12 @@ impl<'a> Work<'a> {
             if state == State::Stopped {
                 self.guard.resume();
             }
-            let is_finished = self.target.confirm_finished(self.guard.observed.is_childless);
             self.follow_lock();
+            // Read the clock first, so that after a pause an exit is seen before the deadline that followed it.
+            let now = now();
+            let is_finished = self.target.confirm_finished(self.guard.observed.is_childless);
             let current =
                 if is_finished { None } else { self.target.names_reached_by(self.watch.next_signal()) };
-            let now = now();
             let act = self.watch.act(now);
             if act.is_none() {
                 upcoming = current;
