@@ -481,7 +481,7 @@ impl Client {
                 let is_refused = self.inner.last_failure() == Some(ticketing_tokio::Failure::Auth);
                 let cause = if is_refused { "the server refused the secret, and " } else { "" };
                 let mut message = format!("{cause}{why}");
-                if timer.is_in_outage(now()) {
+                if timer.is_in_outage(now()) || self.is_leader_full() {
                     message = format!("{message}; {}", self.outage_of_waiter(timer));
                 }
                 return NotAcquired::Other(Failure::new(exit::UNKNOWN, message));

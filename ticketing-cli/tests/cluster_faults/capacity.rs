@@ -73,8 +73,13 @@ fn a_full_leader_is_named_as_the_cause() {
     ] {
         let output = cluster.client(&arguments).output().unwrap();
         assert!(text(&output).contains("has reached --max-connections"), "{arguments}: {output:?}");
-        let code = if arguments.starts_with("ping") { 75 } else { 69 };
-        assert_eq!(output.status.code(), Some(code), "{arguments}: {output:?}");
+        let codes: &[i32] = match arguments.split(' ').next() {
+            Some("ping") => &[75],
+            Some("who") => &[69],
+            // The outcome is unknown if a retry is in flight when the wait ends.
+            _ => &[69, 76],
+        };
+        assert!(codes.contains(&output.status.code().unwrap()), "{arguments}: {output:?}");
     }
     let status = cluster.admin(leader, "status");
     assert!(

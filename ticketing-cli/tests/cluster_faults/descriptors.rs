@@ -60,13 +60,15 @@ fn start_full(cluster: &mut Cluster, gateways: &Gateways, id: usize) -> impl FnO
 }
 
 #[test]
-#[ignore = "writes 20 MB of log: .ci/full faults"]
+#[ignore = "writes 40 MB of log: .ci/full faults"]
 fn full_nodes_elect_a_leader_and_transfer_a_snapshot() {
     let mut cluster = Cluster::running("election-timeout = 10");
     let gateways = Gateways::reserve();
     let leader = cluster.leader();
     let [lagging, follower] = others(leader);
     cluster.stop(lagging, Signal::SIGTERM);
+    let import = write_export(&cluster, CHECKPOINTS, true);
+    succeeded(cluster.admin(leader, &import));
     let mut client = cluster.connect(leader);
     for owner in 1..=ENTRIES / 2 {
         let token = client.acquire(10, 60, owner, "k");
@@ -82,7 +84,7 @@ fn full_nodes_elect_a_leader_and_transfer_a_snapshot() {
     wait_until("the nodes have elected a leader", || {
         is_ready(&cluster, leader) && is_ready(&cluster, follower)
     });
-    let import = write_export(&cluster, CHECKPOINTS, true);
+    // This takes another snapshot, after which the kept entries all follow the first segment.
     succeeded(cluster.admin(leader, &import));
     wait_until("both nodes have purged their logs", || {
         [leader, follower].iter().all(|&id| !cluster.path(&format!("{id}/log/{FIRST_SEGMENT}")).exists())
