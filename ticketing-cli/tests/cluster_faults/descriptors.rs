@@ -25,6 +25,11 @@ const ENTRIES: u64 = 5200;
 const CHECKPOINTS: usize = 40_000;
 const FIRST_SEGMENT: &str = "r-00_000_000_000_000_000_000.wal";
 
+/// Returns the size of a file, or 0 if it does not exist.
+fn size(cluster: &Cluster, file: &str) -> u64 {
+    fs::metadata(cluster.path(file)).map_or(0, |metadata| metadata.len())
+}
+
 fn limited(inner: &Command) -> Command {
     let mut command = isolated_command("sh".as_ref());
     command.args(["-c", &format!("ulimit -n {LIMIT}; exec \"$0\" \"$@\"")]);
@@ -60,15 +65,13 @@ fn start_full(cluster: &mut Cluster, gateways: &Gateways, id: usize) -> impl FnO
 }
 
 #[test]
-#[ignore = "writes 40 MB of log: .ci/full faults"]
+#[ignore = "writes 20 MB of log: .ci/full faults"]
 fn full_nodes_elect_a_leader_and_transfer_a_snapshot() {
     let mut cluster = Cluster::running("election-timeout = 10");
     let gateways = Gateways::reserve();
     let leader = cluster.leader();
     let [lagging, follower] = others(leader);
     cluster.stop(lagging, Signal::SIGTERM);
-    let import = write_export(&cluster, CHECKPOINTS, true);
-    succeeded(cluster.admin(leader, &import));
     let mut client = cluster.connect(leader);
     for owner in 1..=ENTRIES / 2 {
         let token = client.acquire(10, 60, owner, "k");
@@ -84,14 +87,18 @@ fn full_nodes_elect_a_leader_and_transfer_a_snapshot() {
     wait_until("the nodes have elected a leader", || {
         is_ready(&cluster, leader) && is_ready(&cluster, follower)
     });
-    // This takes another snapshot, after which the kept entries all follow the first segment.
+    let import = write_export(&cluster, CHECKPOINTS, true);
     succeeded(cluster.admin(leader, &import));
-    wait_until("both nodes have purged their logs", || {
-        [leader, follower].iter().all(|&id| !cluster.path(&format!("{id}/log/{FIRST_SEGMENT}")).exists())
+    wait_until("both nodes have taken a snapshot", || {
+        [leader, follower].iter().all(|id| size(&cluster, &format!("{id}/snapshot")) > 1 << 20)
     });
     fills.push(start_full(&mut cluster, &gateways, lagging));
     cluster.wait_until_healthy();
-    assert!(fs::metadata(cluster.path(&format!("{lagging}/snapshot"))).unwrap().len() > 1 << 20);
+    wait_until("the lagging node has a snapshot", || {
+        size(&cluster, &format!("{lagging}/snapshot")) > 1 << 20
+    });
+    let replayed = size(&cluster, &format!("{lagging}/log/{FIRST_SEGMENT}"));
+    assert!(replayed < 15 << 20, "the node caught up from {replayed} bytes of log");
     let leader = cluster.leader();
     cluster.stop(leader, Signal::SIGKILL);
     wait_until("the nodes have elected another leader", || {

@@ -12,7 +12,8 @@ from clients import LONG_LEASE, LONG_WAIT
 # second figure.
 ANY_GRANT = 10
 EVERY_GRANT = 30
-# Replaces the first figure for a gap that a slow link overlaps, because a leader on one resigns only after 12 s.
+# Replaces the first figure for a gap that a slow link overlaps. Followers observe a new leader for 10 s or more, and
+# a leader that they do not replace resigns only after 12 s.
 ANY_GRANT_WITH_SLOW_LINK = 20
 # Without faults, a call ends and its lock is free this many seconds after they are due.
 PROMPTLY = 3

@@ -112,7 +112,7 @@ const CLUSTER: &[Mutant] = &[
     ),
     mutant(
         "the hold ages of any one peer are trusted",
-        SEEDS,
+        "defects::a_bad_clock_on_another_member_does_not_shorten_a_lease",
         &[
             edit("node/monitor.rs", "if is_fresh && is_leader", "if is_fresh && (PLANTED || is_leader)"),
             edit("node/clock.rs", "!gain.is_zero() {", "!gain.is_zero() && !PLANTED {"),
