@@ -85,6 +85,11 @@ function isObject(value: unknown): boolean {
   return typeof value === "object" && value !== null;
 }
 
+/** A secret that is revoked during a batch is refused in the results, which have no HTTP status of their own. */
+export function isUnauthorized(reply?: Reply): boolean {
+  return reply?.status === 401 || reply?.code === "unauthorized";
+}
+
 export function hasValidity(reply: Reply): boolean {
   return Number.isFinite(reply.waited) && Number.isFinite(reply.valid_for);
 }

@@ -525,3 +525,14 @@ test("a watch that reports staleness survives a failover and reports an outage",
   request.respond(200, { version: "2", holder_count: 0, holders: [] });
   assert.deepEqual(await brief(next), [0, false]);
 });
+
+test("an operation of a batch that is refused during a rotation is retried", async (t) => {
+  const { client, expect, hold } = await start(t, { secret: "secret" });
+  await hold();
+  const pending = client.acquire("other", { waitMs: 30_000 });
+  const refused = await expect("acquire");
+  assert.equal(refused.route, "batch");
+  refused.refuse(401, "unauthorized");
+  await Promise.race([pending, expect("acquire").then((retry) => retry.grant())]);
+  assert.equal((await pending).token, 7n);
+});
