@@ -80,6 +80,9 @@ fn schedule(data: &[u8]) {
         assert!(next > time, "{next} does not follow {time}");
         assert_eq!(schedule.occurrence(zone, next), Some(next));
     }
+    if !schedule.depends_on_zone() {
+        assert_eq!(next, schedule.next_expected(&TimeZone::UTC, time));
+    }
     let latest = schedule.occurrence(zone, time).expect("an accepted schedule occurs");
     assert!(latest <= time + SignedDuration::from_secs(10), "a trigger at {time} belongs to {latest}");
     assert_eq!(schedule.occurrence(zone, latest), Some(latest));
