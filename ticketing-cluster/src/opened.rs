@@ -52,8 +52,19 @@ impl Opened {
         let machine = StateMachine::open(archive)?;
         let (purged, last) = journal.ends();
         check_complete(journal.ballot().is_some() || last.is_some(), purged, machine.applied())?;
+        Ok(Self::from_parts(journal, watermark, machine, instance))
+    }
+
+    /// Combines parts that are known to match.
+    pub(crate) fn from_parts(
+        journal: impl Journal,
+        watermark: Option<Arc<dyn Watermark>>,
+        machine: StateMachine,
+        instance: u128,
+    ) -> Self {
         let (log, closed) = Log::new(journal, watermark);
-        Ok(Self { log, closed, machine, instance })
+        machine.archive().keep_open(&log);
+        Self { log, closed, machine, instance }
     }
 }
 

@@ -388,8 +388,8 @@ impl Node {
         self.context.state.copy_holds(read).await
     }
 
-    /// Stops the node and waits for its log to close, after which it can be restarted. Pending proposals may
-    /// still commit.
+    /// Stops the node and waits for its last write, after which it can be restarted. Pending proposals may still
+    /// commit.
     pub async fn stop(self) {
         let Self { context, admin, closed, mut tasks, .. } = self;
         if let Err(error) = context.raft.shutdown().await {

@@ -1,7 +1,7 @@
 //! Stores and builds snapshots.
 
 use std::io;
-use std::sync::{Mutex, MutexGuard};
+use std::sync::{Mutex, MutexGuard, OnceLock};
 
 use bytes::Bytes;
 
@@ -9,6 +9,7 @@ use super::replica::Replica;
 use super::snapshot;
 use super::snapshots::Snapshots;
 use crate::environment::Environment;
+use crate::log::Log;
 use crate::record::{Content, Record};
 
 /// Stores the latest snapshot and builds the next one.
@@ -24,6 +25,7 @@ pub struct Archive {
     write_lock: Mutex<()>,
     /// The entries applied since the latest snapshot, in log order.
     pending: Mutex<Vec<Applied>>,
+    log: OnceLock<Log>,
 }
 
 /// Consecutive applied entries.
@@ -41,7 +43,14 @@ impl Archive {
             environment: environment.clone(),
             write_lock: Mutex::default(),
             pending: Mutex::default(),
+            log: OnceLock::new(),
         }
+    }
+
+    /// Keeps `log` open for as long as the archive exists. A snapshot can still be written after Raft has stopped, and
+    /// the log's lock keeps another node out of the directory meanwhile.
+    pub(crate) fn keep_open(&self, log: &Log) {
+        self.log.get_or_init(|| log.clone());
     }
 
     /// Takes the entries applied since the last call, and optionally the resulting snapshot.

@@ -398,6 +398,10 @@ impl StateMachine {
         Ok(Self { view, archive: Arc::new(archive), recent: Vec::new(), allows_gaps: false })
     }
 
+    pub(crate) fn archive(&self) -> &Archive {
+        &self.archive
+    }
+
     /// Returns a handle for reading the state.
     pub(crate) fn view(&self) -> StateView {
         self.view.clone()

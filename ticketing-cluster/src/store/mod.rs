@@ -15,7 +15,7 @@ use ticketing_proto::lock::Checkpoints;
 use crate::config::{NodeConfig, Storage};
 use crate::environment::Environment;
 use crate::files::{at, check_writable, inherit_owners, sync_ancestors, sync_directory, sync_existing};
-use crate::log::{Disk, Log, LogHeader, Mark, Memory, Scan, WatermarkFile, segments};
+use crate::log::{Disk, LogHeader, Mark, Memory, Scan, WatermarkFile, segments};
 use crate::opened::{Opened, check_complete, check_synced};
 use crate::record::BASE_LEVEL;
 use crate::state::{
@@ -110,8 +110,7 @@ fn open_directory(directory: &Path, config: &NodeConfig) -> io::Result<Opened> {
     let (disk, instance) = Disk::open(&log, header)?;
     // The segments were synced above.
     let watermark = WatermarkFile::create(directory.join(WATERMARK), Mark { instance, position })?;
-    let (log, closed) = Log::new(disk, Some(Arc::new(watermark)));
-    Ok(Opened { log, closed, machine, instance })
+    Ok(Opened::from_parts(disk, Some(Arc::new(watermark)), machine, instance))
 }
 
 fn new_instance(environment: &Environment) -> u128 {

@@ -18,8 +18,8 @@ use ticketing_proto::wire::auth::Secret;
 
 use super::*;
 use crate::config::{ClusterConfig, Security};
-use crate::log::Journal as _;
 use crate::log::tests::Scripted;
+use crate::log::{Journal as _, Log};
 use crate::raft_types::{TypeConfig, to_raft_entry};
 use crate::record::{Ballot, Change, Content, MAX_LEVEL, Place, Record};
 
@@ -217,6 +217,20 @@ fn a_flipped_bit_is_refused() {
             assert_needs_replacement(&directory, "is corrupt at byte");
         }
     }
+}
+
+#[tokio::test]
+async fn a_directory_is_in_use_until_its_last_snapshot_is_written() {
+    let directory = tempfile::tempdir().unwrap();
+    let config = config(directory.path());
+    let Opened { log, closed, mut machine, .. } = open(&config).await.unwrap();
+    let mut builder = machine.get_snapshot_builder().await;
+    drop((log, machine));
+    assert_eq!(open(&config).await.err().map(|error| error.kind()), Some(ErrorKind::WouldBlock));
+    builder.build_snapshot().await.unwrap();
+    drop(builder);
+    closed.wait().await;
+    open(&config).await.unwrap();
 }
 
 #[tokio::test]
