@@ -145,7 +145,7 @@ impl StopSchedule {
     }
 
     /// Returns the next deadline.
-    fn next(&self) -> Instant {
+    pub(crate) fn next(&self) -> Instant {
         if self.has_acted { self.kill_at() } else { self.term_at().min(self.kill_at()) }
     }
 

@@ -1,5 +1,6 @@
 //! The processes that `run` and its guard signal.
 
+use std::cell::Cell;
 use std::collections::{BTreeSet, HashSet};
 use std::mem;
 use std::process::ExitStatus;
@@ -46,6 +47,8 @@ pub(super) struct Target {
     /// One of the supervisors has sent its SIGTERM.
     is_terminated: bool,
     pub(super) kill_mode: KillMode,
+    /// The member of the group that was last seen alive. Checking it saves a scan of all the host's processes.
+    live_member: Cell<Option<Pid>>,
 }
 
 impl Target {
@@ -61,6 +64,7 @@ impl Target {
             requests: ExitRequests::default(),
             is_terminated: false,
             kill_mode: KillMode::All,
+            live_member: Cell::new(None),
         }
     }
 
@@ -182,8 +186,13 @@ impl Target {
 
     /// Returns whether the process group has no live member.
     pub(super) fn is_group_empty(&self) -> bool {
+        let member = self.live_member.get().and_then(Process::read);
+        if member.is_some_and(|member| member.is_alive && member.group == self.group) {
+            return false;
+        }
         let zombies = || {
             let members = self.members();
+            self.live_member.set(members.iter().find(|member| member.is_alive).map(|member| member.pid));
             members.iter().map(|member| (!member.is_alive).then_some(member.pid)).collect::<Option<Vec<_>>>()
         };
         // One scan can miss the child of a member that forks and exits meanwhile.
@@ -272,4 +281,37 @@ impl Target {
 /// Returns whether a process group has no members, not even zombies.
 pub(super) fn is_gone(group: Pid) -> bool {
     killpg(group, None) == Err(Errno::ESRCH)
+}
+
+#[cfg(all(test, not(portable)))]
+mod tests {
+    use std::os::unix::process::CommandExt as _;
+    use std::process::{Child, Command};
+
+    use nix::sys::wait::{Id, WaitPidFlag, waitid};
+
+    use super::*;
+    use crate::run::processes::pid;
+
+    fn sleep_in_group(group: i32) -> Child {
+        Command::new("sleep").arg("600").process_group(group).spawn().expect("sleep")
+    }
+
+    #[test]
+    fn a_group_is_followed_through_one_live_member_at_a_time() {
+        let leader = sleep_in_group(0);
+        let group = pid(&leader);
+        let mut members = [leader, sleep_in_group(group.as_raw())];
+        let target = Target::new(group, group);
+        for _ in &members {
+            assert!(!target.is_group_empty());
+            let member = target.live_member.get().expect("a live member");
+            kill(member, SIGKILL).expect("it exists");
+            waitid(Id::Pid(member), WaitPidFlag::WEXITED | WaitPidFlag::WNOWAIT).expect("it exits");
+        }
+        assert!(target.is_group_empty(), "only zombies are left");
+        for member in &mut members {
+            member.wait().expect("it has exited");
+        }
+    }
 }

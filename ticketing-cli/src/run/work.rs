@@ -33,6 +33,9 @@ use crate::system;
 /// stopped.
 const RESUME_DELAY: Duration = Duration::from_millis(50);
 
+/// How long before a signal `run` starts to read the names of the processes that it will reach.
+const NAMES_AHEAD: Duration = Duration::from_millis(100);
+
 /// The argument of `kill` for the caller's process group.
 const OWN_JOB: Pid = Pid::from_raw(0);
 
@@ -588,8 +591,16 @@ impl<'a> Work<'a> {
             // Read the clock first, so that after a pause an exit is seen before the deadline that followed it.
             let now = now();
             let is_finished = self.target.confirm_finished(self.guard.observed.is_childless);
-            let current =
-                if is_finished { None } else { self.target.names_reached_by(self.watch.next_signal()) };
+            let must_announce = announce_at.take_if(|at| now >= *at).is_some();
+            // Reading the names can scan all the host's processes.
+            let needs_names = !has_waited || must_announce || self.watch.next() <= now + NAMES_AHEAD;
+            let current = if is_finished {
+                None
+            } else if needs_names {
+                self.target.names_reached_by(self.watch.next_signal())
+            } else {
+                upcoming.take()
+            };
             let act = self.watch.act(now);
             if act.is_none() {
                 upcoming = current;
@@ -608,9 +619,7 @@ impl<'a> Work<'a> {
                 return Leftovers::None;
             }
             has_waited = true;
-            if announce_at.take_if(|at| now >= *at).is_some()
-                && let Some(names) = &upcoming
-            {
+            if must_announce && let Some(names) = &upcoming {
                 warn(&format!("waiting for the processes that the command left running{}", list(names)));
             }
             if let Some(act) = act.filter(|&act| act == StopSignal::Kill || state == State::Dead) {

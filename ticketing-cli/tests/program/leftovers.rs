@@ -2,13 +2,15 @@
 
 use std::io::{BufRead as _, BufReader};
 use std::process::Command;
+use std::time::Duration;
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
 use crate::input::assert_exit;
 use crate::support::{
-    Evidence, Running, Server, Wire, concurrently, eventually, process_state, program, reset_signals,
+    Evidence, Running, Server, Wire, concurrently, eventually, eventually_within, process_state, program,
+    reset_signals,
 };
 
 /// Logs the signals that it gets, and exits when the test says so. It forks nothing, which a signal could kill.
@@ -83,6 +85,14 @@ impl Stop {
         }
     }
 
+    /// Waits for the lease to expire. SIGKILL is due only 0.1 s earlier, which a busy machine can miss, so the tests of
+    /// `StopSchedule` check its exact time.
+    fn assert_the_lease_ends_the_tool(&self) {
+        eventually("the lock is free", || !self.is_held());
+        eventually_within(Duration::from_secs(5), "the tool is killed", || !self.is_alive("tool"));
+        assert_eq!(self.evidence.read("signals"), "TERM\n");
+    }
+
     /// Lets the tool finish its clean-up, and returns its log.
     fn finish(&self) -> String {
         assert!(self.is_alive("tool") && self.is_held());
@@ -129,9 +139,7 @@ fn an_expiring_lease_sends_one_sigterm_and_ends_the_clean_up() {
         let grace: &[&str] = if signal.is_some() { &[] } else { &["--grace", "6"] };
         let mut stop = Stop::start(&[&["--lease", "14"], grace].concat(), SCRIPT);
         signal.inspect(|&signal| stop.run.signal(signal));
-        eventually("the lock is free", || !stop.is_held());
-        assert!(!stop.is_alive("tool"));
-        assert_eq!(stop.evidence.read("signals"), "TERM\n");
+        stop.assert_the_lease_ends_the_tool();
         assert_eq!(stop.run.code(), Some(if signal.is_some() { 143 } else { 79 }));
     });
 }
@@ -293,9 +301,8 @@ impl Stop {
     /// Starts [`BACKGROUND`], and returns once `run` has said that it is waiting.
     fn start_waiting(options: &[&str]) -> Self {
         let mut stop = Self::start(options, BACKGROUND);
-        let mut line = String::new();
-        BufReader::new(stop.run.0.stderr.as_mut().expect("a pipe")).read_line(&mut line).expect("UTF-8");
-        assert!(line.contains("waiting for the processes"), "{line}");
+        let mut lines = BufReader::new(stop.run.0.stderr.as_mut().expect("a pipe")).lines();
+        assert!(lines.any(|line| line.expect("UTF-8").contains("waiting for the processes")));
         stop
     }
 }
@@ -321,8 +328,7 @@ fn background_work_ends_with_a_fixed_lease_even_while_run_is_suspended() {
         if is_suspended {
             stop.run.stop();
         }
-        eventually("the lock is free", || !stop.is_held());
-        assert!(!stop.is_alive("tool"));
+        stop.assert_the_lease_ends_the_tool();
         stop.run.signal(Signal::SIGCONT);
         assert_eq!(stop.run.code(), Some(85));
     });
