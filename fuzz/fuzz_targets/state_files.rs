@@ -8,7 +8,7 @@ use ticketing_fuzz::{Memory, Parser, run, store, text};
 use ticketing_program::fuzzing::{checkpoint_file, state_file};
 use ticketing_proto::id::Token;
 use ticketing_proto::limits::MAX_LEASE;
-use ticketing_proto::lock::{Holds, LockAdmin as _, Locks as _, TokenRange};
+use ticketing_proto::lock::{Backend as _, Holds, LockAdmin as _, TokenRange};
 use ticketing_proto::server::{Hub, ServerConfig, StoreResult, Stored};
 use ticketing_proto::time::Instant;
 use ticketing_proto::wire::auth::Secret;
