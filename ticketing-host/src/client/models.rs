@@ -14,7 +14,7 @@ use ticketing_proto::wire::{Acquire, Decoder, FromClient, Release, Reply, Reques
 use super::connect::TcpConnector;
 use super::driver::Driver;
 use super::shared::{Handle, Shared};
-use super::start;
+use super::start::start;
 use super::ticket::Acquiring;
 use super::watch::ended;
 use crate::runtime::models::{Model, Script, check, poll_concurrently, run, set_server_script, spawn};
