@@ -10,7 +10,7 @@ use tokio::runtime::Handle;
 use tokio::time::timeout;
 use tracing::{error, warn};
 
-/// How long shutdown waits for the Raft log to be flushed. A hung disk would otherwise block it forever.
+/// How long shutdown waits for the Raft log and snapshot to be written. A hung disk would otherwise block it forever.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The lock server of a node. The methods are those of `ServerHandle` and `LeaderHandle`.
@@ -83,6 +83,6 @@ pub async fn run(
 
 pub(crate) async fn stop(node: Node) {
     if timeout(STOP_TIMEOUT, node.stop()).await.is_err() {
-        warn!("timed out flushing the Raft log; exiting anyway");
+        warn!("timed out writing the Raft log or snapshot; exiting anyway");
     }
 }

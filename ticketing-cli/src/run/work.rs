@@ -33,7 +33,9 @@ use crate::system;
 /// stopped.
 const RESUME_DELAY: Duration = Duration::from_millis(50);
 
-/// How long before a signal `run` starts to read the names of the processes that it will reach.
+/// How often to read the names of leftover processes, which can take a scan of all the host's processes.
+const NAMES_INTERVAL: Duration = Duration::from_secs(1);
+/// From this long before a signal, the names are read on every check.
 const NAMES_AHEAD: Duration = Duration::from_millis(100);
 
 /// The argument of `kill` for the caller's process group.
@@ -579,6 +581,7 @@ impl<'a> Work<'a> {
     async fn sweep(&mut self, signals: &mut Signals, lease_stop: &Notify, warn: &impl Fn(&str)) -> Leftovers {
         // The guard's signal can end a process before `run` wakes up, so read the names ahead of each deadline.
         let mut upcoming = None;
+        let mut read_names_at = now();
         let mut has_warned = false;
         let mut has_waited = false;
         let mut announce_at = self.awaited_since.map(|since| since + LINGER);
@@ -592,11 +595,12 @@ impl<'a> Work<'a> {
             let now = now();
             let is_finished = self.target.confirm_finished(self.guard.observed.is_childless);
             let must_announce = announce_at.take_if(|at| now >= *at).is_some();
-            // Reading the names can scan all the host's processes.
-            let needs_names = !has_waited || must_announce || self.watch.next() <= now + NAMES_AHEAD;
+            let is_signal_near = self.watch.next() <= now + NAMES_AHEAD;
             let current = if is_finished {
                 None
-            } else if needs_names {
+            } else if is_signal_near || must_announce || now >= read_names_at {
+                // The first check after a signal reads the names for the next one.
+                read_names_at = if is_signal_near { now } else { now + NAMES_INTERVAL };
                 self.target.names_reached_by(self.watch.next_signal())
             } else {
                 upcoming.take()

@@ -85,8 +85,8 @@ impl Stop {
         }
     }
 
-    /// Waits for the lease to expire. SIGKILL is due only 0.1 s earlier, which a busy machine can miss, so the tests of
-    /// `StopSchedule` check its exact time.
+    /// Asserts that the tool is killed at about the end of the lease. A busy machine can miss the margin of 0.1 s, so
+    /// only the tests of `StopSchedule` check the exact time.
     fn assert_the_lease_ends_the_tool(&self) {
         eventually("the lock is free", || !self.is_held());
         eventually_within(Duration::from_secs(5), "the tool is killed", || !self.is_alive("tool"));

@@ -147,7 +147,7 @@ impl Log {
     pub(crate) async fn keep_watermark_durable(self, environment: Environment) {
         while let Some(watermark) = self.watermark.clone() {
             sleep(SYNC_INTERVAL).await;
-            if environment.unblock(move || watermark.sync()).await.is_err() {
+            if self.write_beside(&environment, move || watermark.sync()).await.is_err() {
                 return;
             }
         }
@@ -156,7 +156,22 @@ impl Log {
     /// Records that the log has lost acknowledged entries, so that it is never opened again.
     pub(crate) async fn mark_lost(&self, environment: &Environment) -> io::Result<()> {
         let Some(watermark) = self.watermark.clone() else { return Ok(()) };
-        environment.unblock(move || watermark.raise(LOST).and_then(|()| watermark.sync())).await
+        self.write_beside(environment, move || watermark.raise(LOST).and_then(|()| watermark.sync())).await
+    }
+
+    /// Runs a blocking write to another file in the state directory. The log stays open, and so the directory locked,
+    /// until the write ends, even if the caller is cancelled.
+    pub(crate) async fn write_beside(
+        &self,
+        environment: &Environment,
+        write: impl FnOnce() -> io::Result<()> + Send + 'static,
+    ) -> io::Result<()> {
+        let log = self.clone();
+        let work = move || {
+            let _open = log;
+            write()
+        };
+        environment.unblock(work).await
     }
 
     /// Returns the duration of the last fsync, or of the pending one if it has already taken longer.

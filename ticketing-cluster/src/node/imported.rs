@@ -50,7 +50,7 @@ impl NodeContext {
             fs::rename(&file, directory.join(COMMITTED)).map_err(at(&file))?;
             sync_directory(&directory)
         };
-        if let Err(error) = self.state.environment().unblock(rename).await {
+        if let Err(error) = self.log.write_beside(self.state.environment(), rename).await {
             tracing::warn!(%error, "failed to rename the imported checkpoints, which the cluster has; remove the file");
         }
     }

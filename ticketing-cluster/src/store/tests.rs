@@ -234,6 +234,22 @@ async fn a_directory_is_in_use_until_its_last_snapshot_is_written() {
 }
 
 #[tokio::test]
+async fn a_directory_is_in_use_until_a_cancelled_write_has_ended() {
+    let directory = tempfile::tempdir().unwrap();
+    let config = config(directory.path());
+    let Opened { log, closed, .. } = open(&config).await.unwrap();
+    let (finish, finished) = std::sync::mpsc::channel();
+    let write = move || finished.recv().map_err(io::Error::other);
+    assert!(log.write_beside(&config.environment, write).now_or_never().is_none());
+    drop(log);
+    let mut closed = std::pin::pin!(closed.wait());
+    assert!(tokio::time::timeout(std::time::Duration::from_millis(50), &mut closed).await.is_err());
+    finish.send(()).unwrap();
+    closed.await;
+    open(&config).await.unwrap();
+}
+
+#[tokio::test]
 async fn a_directory_is_private_to_one_node_and_can_be_checked_while_in_use() {
     let parent = tempfile::tempdir().unwrap();
     let directory = parent.path().join("a/b/state");
