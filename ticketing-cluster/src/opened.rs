@@ -63,7 +63,7 @@ impl Opened {
         instance: u128,
     ) -> Self {
         let (log, closed) = Log::new(journal, watermark);
-        machine.archive().keep_open(&log);
+        machine.archive().keep_open(log.clone());
         Self { log, closed, machine, instance }
     }
 }

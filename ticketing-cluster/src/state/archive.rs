@@ -9,7 +9,6 @@ use super::replica::Replica;
 use super::snapshot;
 use super::snapshots::Snapshots;
 use crate::environment::Environment;
-use crate::log::Log;
 use crate::record::{Content, Record};
 
 /// Stores the latest snapshot and builds the next one.
@@ -25,7 +24,7 @@ pub struct Archive {
     write_lock: Mutex<()>,
     /// The entries applied since the latest snapshot, in log order.
     pending: Mutex<Vec<Applied>>,
-    log: OnceLock<Log>,
+    log: OnceLock<Box<dyn Send + Sync>>,
 }
 
 /// Consecutive applied entries.
@@ -49,8 +48,8 @@ impl Archive {
 
     /// Keeps `log` open for as long as the archive exists. A snapshot can still be written after Raft has stopped, and
     /// the log's lock keeps another node out of the directory meanwhile.
-    pub(crate) fn keep_open(&self, log: &Log) {
-        self.log.get_or_init(|| log.clone());
+    pub(crate) fn keep_open(&self, log: impl Send + Sync + 'static) {
+        self.log.get_or_init(|| Box::new(log));
     }
 
     /// Takes the entries applied since the last call, and optionally the resulting snapshot.
