@@ -102,9 +102,13 @@ pub(crate) struct Oracle {
     pub(crate) keeps_order: bool,
     /// When each term's first entry was applied, and the node that applied it first, which is that term's leader.
     pub(crate) leaders: Vec<(Duration, u64)>,
+    /// The term of the last entry that was applied.
+    pub(crate) term: u64,
     pub(crate) timelines: BTreeMap<u64, Timeline>,
     /// When each operation of a load was confirmed.
     pub(crate) confirmed: Vec<Duration>,
+    /// How long each acquire of a load over TCP took, whatever its outcome.
+    pub(crate) latencies: Vec<Duration>,
     /// The number of failed acquires and lost holds of the loads, by cause.
     pub(crate) failures: BTreeMap<String, u32>,
     pub(crate) longest_overrun: Duration,
@@ -200,6 +204,7 @@ impl Oracle {
                 && record.place.term > 0
             {
                 self.leaders.push((now, host));
+                self.term = record.place.term;
             }
             self.check_durable(record.place);
             let effects = model.apply(record);
@@ -345,6 +350,11 @@ impl Oracle {
             refusal: None,
         });
         self.acquires.len() - 1
+    }
+
+    /// Records that an acquire of a load has its outcome.
+    pub(crate) fn time_acquire(&mut self, acquire: usize) {
+        self.latencies.push(self.now().saturating_sub(self.acquires[acquire].began));
     }
 
     /// Like [`start_acquire`](Self::start_acquire), for an HTTP caller.

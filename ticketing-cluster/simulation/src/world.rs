@@ -41,8 +41,12 @@ pub struct Report {
     pub timelines: BTreeMap<u64, Timeline>,
     /// The leader of each term that committed an entry, and the time of its first commit.
     pub leaders: Vec<(Duration, u64)>,
+    /// The last term that committed an entry. Failed elections count too, because each uses up a term.
+    pub term: u64,
     /// The operations of [`Plan::loads`] that were confirmed in each second of the run.
     pub confirmed: Vec<u32>,
+    /// How long each acquire of those loads over TCP took, whatever its outcome.
+    pub latencies: Vec<Duration>,
     /// The number of failed acquires and lost holds of those loads, by cause.
     pub failures: BTreeMap<String, u32>,
     /// A hash of all events, which is equal for identical runs.
@@ -136,7 +140,9 @@ pub fn run(plan: &Plan, is_traced: bool) -> Report {
             tally: oracle.tally,
             timelines: std::mem::take(&mut oracle.timelines),
             leaders: std::mem::take(&mut oracle.leaders),
+            term: oracle.term,
             confirmed,
+            latencies: std::mem::take(&mut oracle.latencies),
             failures: std::mem::take(&mut oracle.failures),
             trace: oracle.trace,
             longest_overrun: oracle.longest_overrun,

@@ -23,7 +23,6 @@ mod seed;
 mod simulated_tests;
 mod stall;
 mod status;
-mod suspicion;
 #[cfg(test)]
 mod tests;
 mod timers;
@@ -62,7 +61,7 @@ use crate::opened::Opened;
 use crate::order::MembersError;
 use crate::peer::{
     AdminHandler, Candidate, Confirmed, Failover, HandshakeContext, Identity, LeaderContact, PeerConnector,
-    Remotes, Service,
+    Remotes, Service, Suspicion,
 };
 use crate::record::Member;
 use crate::runtime;
@@ -185,7 +184,7 @@ impl Node {
             Arc::clone(&connector),
             log.clone(),
             probe,
-            timing.hold_for_candidate(),
+            Suspicion::new(timing.hold_for_candidate(), timing.slow_vote()),
         ));
         let context = Arc::new(NodeContext {
             raft: raft.clone(),

@@ -12,7 +12,6 @@ use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
 
 use super::changes::ServerChanges;
 use super::context::NodeContext;
-use super::suspicion::Suspicion;
 use crate::peer::{Link, Request, Response};
 use crate::state::Observation;
 
@@ -39,18 +38,17 @@ impl NodeContext {
         }
         let mut peers = BTreeMap::<u64, Peer>::new();
         let mut warned = BTreeMap::<u64, Option<Instant>>::new();
-        let mut suspicion = Suspicion::default();
         loop {
             for &id in peers.keys() {
                 self.state.ages().forget(id);
             }
-            self.failover.set_suspect(None);
+            self.failover.suspicion().interrupt();
             peers = self.links().into_iter().map(|(id, link)| (id, Peer::new(link))).collect();
             warned = peers.keys().map(|&id| (id, warned.get(&id).copied().flatten())).collect();
             self.peer_time().has_peers = !peers.is_empty();
             let probing = async {
                 let probes = warned.iter_mut().map(|(&id, warned)| self.probe(id, &peers[&id], warned));
-                join(join_all(probes), self.compare_voters(&peers, &mut suspicion)).await;
+                join(join_all(probes), self.compare_voters(&peers)).await;
                 pending::<()>().await;
             };
             // Starting over after a change of leader or membership also refreshes the hold ages.
@@ -62,12 +60,12 @@ impl NodeContext {
         }
     }
 
-    /// Reads the clocks of all other voters at the same moment, round after round, and tells `suspicion` which of them
+    /// Reads the clocks of all other voters at the same moment, round after round, and records which of them
     /// replied promptly. Returns immediately unless this node is a voter that follows a leader.
-    async fn compare_voters(&self, peers: &BTreeMap<u64, Peer>, suspicion: &mut Suspicion) {
+    async fn compare_voters(&self, peers: &BTreeMap<u64, Peer>) {
         let server = self.raft.server_metrics().borrow_watched().clone();
         let Some(leader) = server.current_leader else { return };
-        suspicion.set_leader(leader);
+        self.failover.suspicion().set_leader(server.vote.leader_id.term, leader);
         let members = server.membership_config.membership();
         let voters: BTreeSet<u64> = members.voter_ids().collect();
         if leader == server.id || !voters.contains(&server.id) {
@@ -84,7 +82,7 @@ impl NodeContext {
                 (timeout(within, probe).await == Ok(true)).then_some(id)
             });
             let prompt = join_all(probes).await.into_iter().flatten().chain([server.id]).collect();
-            self.failover.set_suspect(suspicion.record(prompt, members.get_joint_config()));
+            self.failover.record_round(prompt, members.get_joint_config());
         }
     }
 

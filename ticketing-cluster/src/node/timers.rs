@@ -62,6 +62,12 @@ impl Timing {
         self.0 / 2
     }
 
+    /// The fsync time from which a follower cannot store its vote before the other nodes start another election.
+    /// The rest of the election timeout is for the messages.
+    pub(super) fn slow_vote(self) -> Duration {
+        self.0 * 4 / 5
+    }
+
     /// One heartbeat is in flight at a time, so the lease must cover two round trips and a heartbeat
     /// interval.
     fn max_round_trip(self) -> Duration {

@@ -2,12 +2,9 @@
 //!
 //! A follower has lost the leader if the leader's connections have closed, as they do when its process exits, or
 //! while the leader is a [`Suspect`].
-//!
-//! A suspect is running and keeps appending, so a candidate's log would fall behind the voters' before they vote. A
-//! follower that a candidate has asked about its own suspect therefore holds back the suspect's entries for a moment.
 
-use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use futures_util::StreamExt as _;
@@ -16,11 +13,12 @@ use futures_util::stream::FuturesUnordered;
 use openraft::Raft;
 use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::raft::TransferLeaderRequest;
-use tokio::sync::watch;
+use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::link::{CONNECT_ROUND_TRIPS, Link, PeerConnector};
 use super::message::{Request, Response};
+use super::suspicion::{Suspect, Suspicion};
 use crate::environment::Probe;
 use crate::log::Log;
 use crate::raft_types::{RaftVote, TypeConfig};
@@ -59,15 +57,6 @@ impl IncomingPeers {
     }
 }
 
-/// A leader that this follower reaches much worse than a quorum of the other voters.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Suspect {
-    pub(crate) leader: u64,
-    /// How many of the last `probes` probes the leader answered late.
-    pub(crate) late_replies: usize,
-    pub(crate) probes: usize,
-}
-
 /// Tracks whether this node has lost the leader, and starts an election if a quorum has.
 pub(crate) struct Failover {
     raft: Raft<TypeConfig, StateMachine>,
@@ -75,11 +64,9 @@ pub(crate) struct Failover {
     log: Log,
     probe: Option<Arc<dyn Probe>>,
     pub(super) callers: IncomingPeers,
-    suspect: watch::Sender<Option<Suspect>>,
-    /// How long a suspect's entries are held back for a candidate.
-    hold: Duration,
-    /// The leader whose entries were last held back, and until when.
-    held_back: Mutex<Option<(u64, Instant)>>,
+    suspicion: Mutex<Suspicion>,
+    /// Notified after each round of probes.
+    rounds: Notify,
 }
 
 impl Failover {
@@ -88,50 +75,45 @@ impl Failover {
         connector: Arc<PeerConnector>,
         log: Log,
         probe: Option<Arc<dyn Probe>>,
-        hold: Duration,
+        suspicion: Suspicion,
     ) -> Self {
         let callers = IncomingPeers::default();
-        Self {
-            raft,
-            connector,
-            log,
-            probe,
-            callers,
-            suspect: watch::Sender::default(),
-            hold,
-            held_back: Mutex::default(),
-        }
+        Self { raft, connector, log, probe, callers, suspicion: Mutex::new(suspicion), rounds: Notify::new() }
     }
 
-    /// Sets or clears the suspect. Each call with a suspect leads to another attempt to replace it.
-    pub(crate) fn set_suspect(&self, suspect: Option<Suspect>) {
-        self.suspect.send_replace(suspect);
+    pub(crate) fn suspicion(&self) -> MutexGuard<'_, Suspicion> {
+        self.suspicion.lock().expect("not poisoned")
+    }
+
+    /// Records a round of probes. Each round that ends with a suspect leads to another attempt to replace it.
+    pub(crate) fn record_round(&self, prompt: BTreeSet<u64>, voter_sets: &[BTreeSet<u64>]) {
+        let sync_latency = self.log.sync_latency();
+        self.suspicion().record(prompt, voter_sets, sync_latency);
+        self.rounds.notify_one();
     }
 
     /// Tries to replace each suspect. Runs until it is dropped.
     pub(crate) async fn replace_suspects(&self) {
-        let mut suspects = self.suspect.subscribe();
-        while suspects.changed().await.is_ok() {
-            let Some(suspect) = *suspects.borrow_and_update() else { continue };
+        loop {
+            self.rounds.notified().await;
+            let Some(suspect) = self.suspicion().suspect() else { continue };
             self.replace_if_lost(suspect.leader).await;
         }
     }
 
-    /// Answers a candidate whose log ends at `last`. Returns whether this node has lost `leader` too, and would vote
+    /// Answers a `candidate` whose log ends at `last`. Returns whether this node has lost `leader` too, and would vote
     /// for the candidate.
-    pub(super) fn confirm_loss(&self, leader: u64, last: Option<Place>) -> bool {
-        if self.suspicion_of(leader).is_some() {
-            *self.held_back.lock().expect("not poisoned") = Some((leader, Instant::now() + self.hold));
-        }
-        self.has_lost(leader) && last >= self.last_entry()
+    pub(super) fn confirm_loss(&self, candidate: u64, leader: u64, last: Option<Place>) -> bool {
+        let members = Arc::clone(&self.raft.server_metrics().borrow_watched().membership_config);
+        let needs = members.voter_ids().count() / 2;
+        let is_supported = self.suspicion().support(Instant::now(), candidate, leader, needs);
+        (is_supported || !self.callers.contains(leader)) && last >= self.last_entry()
     }
 
     /// Waits until entries from `leader` may be appended.
     pub(super) async fn admit_entries(&self, leader: u64) {
-        let held_back = *self.held_back.lock().expect("not poisoned");
-        if let Some((_, until)) = held_back.filter(|&(id, until)| id == leader && until > Instant::now()) {
-            sleep_until(until).await;
-        }
+        let Some(until) = self.suspicion().held_until(Instant::now(), leader) else { return };
+        sleep_until(until).await;
     }
 
     /// Starts an election if `leader` is the current leader and a quorum has lost it.
@@ -223,7 +205,7 @@ impl Failover {
     }
 
     fn suspicion_of(&self, node: u64) -> Option<Suspect> {
-        self.suspect.borrow().filter(|suspect| suspect.leader == node)
+        self.suspicion().suspect().filter(|suspect| suspect.leader == node)
     }
 
     /// Returns the last entry in this node's log.

@@ -86,6 +86,7 @@ impl Flood {
     pub(super) fn claim(&mut self, client: u64, id: AcquireId, broker: &mut Broker, clock: Clock) {
         let Some(outcome) = broker.claim(clock.now(), id) else { return };
         let acquire = self.pending.remove(&id).expect("the acquire is pending");
+        oracle::with(|oracle| oracle.time_acquire(acquire));
         if let Err(error) = &outcome {
             oracle::with(|oracle| oracle.count_failure(error));
         }

@@ -11,14 +11,14 @@ use ticketing_simulation::world::{Report, run};
 use crate::{job, ms, number, run_traced};
 
 /// When a link becomes bad. The followers have observed the first leader for long enough by then.
-const BAD: Duration = ms(12_000);
-const END: Duration = ms(60_000);
+pub(crate) const BAD: Duration = ms(12_000);
+pub(crate) const END: Duration = ms(60_000);
 const LINKS: [(u64, u64); 6] = [(1, 2), (2, 1), (1, 3), (3, 1), (2, 3), (3, 2)];
 
-type Faults = Vec<(Duration, Fault)>;
+pub(crate) type Faults = Vec<(Duration, Fault)>;
 
 /// Returns a plan in which one client renews a 10 s lease throughout, and another takes five locks per second.
-fn plan(mut faults: Faults) -> Plan {
+pub(crate) fn plan(mut faults: Faults) -> Plan {
     faults.sort_by_key(|&(at, _)| at);
     Plan {
         seed: number("SIM_SEED").unwrap_or(0),
@@ -30,7 +30,7 @@ fn plan(mut faults: Faults) -> Plan {
     }
 }
 
-fn acquires(rate: u32, during: Range<Duration>) -> Load {
+pub(crate) fn acquires(rate: u32, during: Range<Duration>) -> Load {
     let kind = Kind::ExtendedAcquires { through: None };
     Load { kind, rate, during, key_len: 16, wait: ms(5000), awaits_first_reply: false }
 }

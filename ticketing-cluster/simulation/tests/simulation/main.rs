@@ -18,6 +18,7 @@ mod http;
 mod mutants;
 mod overload;
 mod scenarios;
+mod second_faults;
 mod sharing;
 mod slow_paths;
 
