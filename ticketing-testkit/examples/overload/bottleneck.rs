@@ -38,7 +38,10 @@ fn run(line: &str) -> Result<()> {
 
 /// Brings up the loopback interface of a new network namespace.
 pub(crate) fn start_network() -> Result<()> {
-    run("ip link set lo up mtu 1500 gso_max_size 1500")
+    run("ip link set lo up mtu 1500 gso_max_size 1500")?;
+    // The namespace inherits the machine's congestion control, and BBR hides some faults of a saturated link.
+    run("ip route change local 127.0.0.1 dev lo table local congctl cubic")?;
+    run("ip route change local 127.0.0.0/8 dev lo table local congctl cubic")
 }
 
 fn ports(cluster: &Cluster, id: usize) -> [u16; 2] {

@@ -9,6 +9,8 @@ from pathlib import Path
 
 # The address of the run itself, and of the proxies.
 GATEWAY = "10.0.0.254"
+# A namespace inherits the machine's congestion control, and BBR hides some faults of a lossy or saturated link.
+USE_CUBIC = ["ip", "route", "change", "10.0.0.0/24", "congctl", "cubic", "dev"]
 PATIENCE = 120
 
 
@@ -47,6 +49,7 @@ def create_network():
     sh("ip", "link", "add", "bridge0", "type", "bridge")
     sh("ip", "address", "add", f"{GATEWAY}/24", "dev", "bridge0")
     sh("ip", "link", "set", "bridge0", "up")
+    sh(*USE_CUBIC, "bridge0")
 
 
 class Host:
@@ -59,6 +62,7 @@ class Host:
         sh("ip", "link", "set", self.name, "master", "bridge0", "up")
         self.sh("ip", "address", "add", f"{self.address}/24", "dev", "eth0")
         self.sh("ip", "link", "set", "eth0", "up")
+        self.sh(*USE_CUBIC, "eth0")
         self.sh("ip", "link", "set", "lo", "up")
 
     def sh(self, *command):
