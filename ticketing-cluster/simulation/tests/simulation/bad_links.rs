@@ -12,7 +12,7 @@ use crate::{job, ms, number, run_traced};
 
 /// When a link becomes bad. The followers have observed the first leader for long enough by then.
 pub(crate) const BAD: Duration = ms(12_000);
-pub(crate) const END: Duration = ms(60_000);
+const END: Duration = ms(60_000);
 const LINKS: [(u64, u64); 6] = [(1, 2), (2, 1), (1, 3), (3, 1), (2, 3), (3, 2)];
 
 pub(crate) type Faults = Vec<(Duration, Fault)>;
@@ -49,7 +49,7 @@ fn distant_leader(at: Duration) -> Faults {
 }
 
 /// Runs a plan, and checks that its job keeps the lock.
-fn play(plan: &Plan) -> Report {
+pub(crate) fn play(plan: &Plan) -> Report {
     let report = if number("SIM_LOG").is_some() { run_traced(plan) } else { run(plan, false) };
     println!("seed {}: leaders {:?}, {} suspects", plan.seed, report.leaders, report.tally.suspects);
     assert_eq!(report.violation, None);
@@ -137,17 +137,6 @@ fn a_leader_on_a_lossy_link_stays_while_a_follower_is_down() {
     let mut faults = lossy_node(BAD, 1, 25, END);
     faults.push((BAD, Fault::Crash { node: 3, has_power: true, lasts: END }));
     assert_stays(faults);
-}
-
-/// Nodes 2 and 3 are no quorum, so they keep asking each other and holding back entries. Every commit needs one of them.
-#[test]
-fn a_suspect_that_only_a_minority_has_lost_keeps_committing() {
-    let mut faults = vec![(ms(4000), Fault::Crash { node: 5, has_power: true, lasts: END })];
-    faults.extend([2, 3].map(|from| (BAD, Fault::SlowLink { from, to: 1, by: ms(700), lasts: END })));
-    let loads = vec![acquires(20, BAD..END)];
-    let report = play(&Plan { nodes: 5, election_timeout: ms(2000), loads, ..plan(faults) });
-    assert_eq!(leaders(&report), [1]);
-    assert!(report.failures.is_empty(), "{:?}", report.failures);
 }
 
 #[test]

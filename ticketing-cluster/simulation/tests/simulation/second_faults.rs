@@ -1,92 +1,136 @@
-//! x
+//! A leader on a bad link while a follower has another fault. An election must not make that worse. Node 1 is the first
+//! leader.
+
 use std::time::Duration;
 
+use ticketing_simulation::job::Job;
 use ticketing_simulation::plan::{Fault, Plan};
-use ticketing_simulation::world::run;
+use ticketing_simulation::world::Report;
 
-use crate::bad_links::{BAD, END, Faults, acquires, plan};
-use crate::{ms, number};
+use crate::bad_links::{BAD, Faults, acquires, plan, play};
+use crate::{job, ms};
 
-fn second(name: &str, nodes: u64) -> Faults {
-    let node = nodes;
-    let at = ms(8000);
-    let disk = |node, t: u64| (at, Fault::SlowDisk { node, sync_time: ms(t)..=ms(t), lasts: END });
-    let (kind, n) = name.split_once(':').map_or((name, 0), |(k, n)| (k, n.parse().unwrap()));
-    match kind {
-        "none" => vec![],
-        "disk" => vec![disk(node, n)],
-        "alldisk" => (1..=nodes).map(|id| disk(id, n)).collect(),
-        "pause" => vec![(at, Fault::Freeze { node, lasts: END })],
-        "pauses" => (8000..60000)
-            .step_by(n as usize * 4)
-            .map(|at| (ms(at), Fault::Freeze { node, lasts: ms(n) }))
-            .collect(),
-        "stop" => vec![(at, Fault::Shutdown { node, lasts: END })],
-        "cutin" => vec![(at, Fault::Cut { from: n, to: node, lasts: END })],
-        "cutout" => vec![(at, Fault::Cut { from: node, to: n, lasts: END })],
-        _ => panic!(),
+/// Leaves time for two suspects in a row: one after up to 10 s, and the next after another 20 s.
+const END: Duration = ms(45_000);
+/// The first term, and two for each suspect, because a candidate's vote may be split or lost.
+const MAX_TERM: u64 = 5;
+/// The delay of every reply to a distant leader. An acquire needs one such reply.
+const DELAY: Duration = ms(320);
+
+#[derive(Clone, Copy, Debug)]
+enum Link {
+    /// The leader loses 15 % of its packets in each direction.
+    Lossy,
+    Distant,
+}
+
+impl Link {
+    fn faults(self, nodes: u64) -> Faults {
+        let loss = |from, to| (BAD, Fault::Loss { from, to, percent: 15, lasts: END });
+        match self {
+            Self::Lossy => (2..=nodes).flat_map(|other| [loss(1, other), loss(other, 1)]).collect(),
+            Self::Distant => (2..=nodes).map(|from| (BAD, late_replies(from))).collect(),
+        }
+    }
+
+    /// The time within which nine of ten acquires end, which this link alone comes close to.
+    fn usual_latency(self) -> Duration {
+        match self {
+            Self::Lossy => ms(1500),
+            Self::Distant => DELAY + ms(150),
+        }
     }
 }
 
-fn first(name: &str, nodes: u64) -> Faults {
-    let (kind, n) = name.split_once(':').map_or((name, 0), |(k, n)| (k, n.parse().unwrap()));
-    let slow = |from, at| (at, Fault::SlowLink { from, to: 1, by: ms(n), lasts: END });
-    match kind {
-        "loss" => Fault::lossy_node(1, nodes, n, END).map(|f| (BAD, f)).collect(),
-        "both" => (2..=nodes)
-            .flat_map(|o| [(1, o), (o, 1)])
-            .map(|(from, to)| (BAD, Fault::Loss { from, to, percent: n, lasts: END }))
-            .collect(),
-        "slow" => (2..=nodes).map(|from| slow(from, BAD)).collect(),
-        "stagger" => (2..=nodes).map(|from| slow(from, BAD + ms(1300) * (from as u32 - 2))).collect(),
-        "minority" => (2..=3).map(|from| slow(from, BAD)).collect(),
-        _ => panic!(),
+fn late_replies(from: u64) -> Fault {
+    Fault::SlowLink { from, to: 1, by: DELAY, lasts: END }
+}
+
+/// Returns the faults of a follower, each with whether that follower can still help node 2 to replace the leader.
+fn follower_faults(node: u64) -> [(Fault, bool); 9] {
+    let disk = |time| Fault::SlowDisk { node, sync_time: ms(time)..=ms(time), lasts: END };
+    let cut = |from, to| Fault::Cut { from, to, lasts: END };
+    [
+        (disk(500), true),
+        (disk(2000), false),
+        (disk(60_000), false),
+        (Fault::Freeze { node, lasts: END }, false),
+        (Fault::Shutdown { node, lasts: END }, false),
+        (cut(2, node), false),
+        (cut(node, 2), false),
+        (cut(1, node), true),
+        (cut(node, 1), true),
+    ]
+}
+
+/// Returns a plan with this many acquires per second from the start of the bad link until `end`.
+fn loaded(nodes: u64, faults: Faults, rate: u32, end: Duration) -> Plan {
+    let jobs = vec![Job { key: "held", lasts: end.saturating_sub(ms(5000)), ..job(3000, 10, 0) }];
+    Plan { nodes, jobs, loads: vec![acquires(rate, BAD..end)], calm_from: end, ..plan(faults) }
+}
+
+fn latency(report: &Report, percentile: usize) -> Duration {
+    let mut latencies = report.latencies.clone();
+    latencies.sort();
+    latencies[(latencies.len() - 1) * percentile / 100]
+}
+
+fn check_each_follower_fault(nodes: u64, link: Link) {
+    for (fault, can_help) in follower_faults(nodes) {
+        println!("{nodes} nodes, {link:?}, {fault:?}");
+        let mut faults = link.faults(nodes);
+        faults.push((ms(8000), fault));
+        let report = play(&loaded(nodes, faults, 5, END));
+        let needs_the_leader = nodes == 3 && !can_help;
+        assert!(report.term <= if needs_the_leader { 1 } else { MAX_TERM }, "term {}", report.term);
+        assert!(report.failures.is_empty(), "{:?}", report.failures);
+        assert!(latency(&report, 90) < link.usual_latency(), "{:?}", latency(&report, 90));
     }
 }
 
 #[test]
-fn sweep() {
-    let list = |v: &str| std::env::var(v).unwrap().split(' ').map(str::to_owned).collect::<Vec<_>>();
-    for nodes in list("N") {
-        let nodes: u64 = nodes.parse().unwrap();
-        for a in list("A") {
-            for b in list("B") {
-                print!("{nodes} {a:10} {b:12}");
-                for seed in 0..number("S").unwrap_or(2) {
-                    let end = ms(number("END").unwrap_or(60000));
-                    let loads = vec![acquires(number("R").unwrap_or(5) as u32, BAD..end)];
-                    let mut p = Plan {
-                        nodes,
-                        seed,
-                        loads,
-                        calm_from: end,
-                        ..plan([first(&a, nodes), second(&b, nodes)].concat())
-                    };
-                    p.jobs[0].lasts = end - ms(5000);
-                    if let Some(s) = number("SY") {
-                        p.sync_time = ms(s / 4)..=ms(s);
-                    }
-                    let r = run(&p, false);
-                    let mut l: Vec<Duration> = r.latencies.clone();
-                    l.sort();
-                    let q = |p: usize| l[(l.len() - 1) * p / 100].as_millis();
-                    let last = r.leaders.last().unwrap();
-                    print!(
-                        " | t{:<2} s{:<2} L{}@{:<2} {:4} {:4} {:4} f{:<3}{}{}",
-                        r.term,
-                        r.tally.suspects,
-                        last.1,
-                        last.0.as_secs(),
-                        q(50),
-                        q(90),
-                        q(100),
-                        r.failures.values().sum::<u32>(),
-                        if r.timelines[&0].lost.is_some() { " LOST" } else { "" },
-                        r.violation.unwrap_or_default()
-                    );
-                }
-                println!();
-            }
-        }
+fn three_nodes_with_a_lossy_leader() {
+    check_each_follower_fault(3, Link::Lossy);
+}
+
+#[test]
+fn three_nodes_with_a_distant_leader() {
+    check_each_follower_fault(3, Link::Distant);
+}
+
+#[test]
+#[ignore = "runs nine faults on five nodes"]
+fn five_nodes_with_a_lossy_leader() {
+    check_each_follower_fault(5, Link::Lossy);
+}
+
+#[test]
+#[ignore = "runs nine faults on five nodes"]
+fn five_nodes_with_a_distant_leader() {
+    check_each_follower_fault(5, Link::Distant);
+}
+
+/// Nodes 2 and 3 are no quorum, and every commit needs one of them.
+#[test]
+fn followers_that_cannot_win_delay_no_commit() {
+    let mut faults = vec![(ms(4000), Fault::Crash { node: 5, has_power: true, lasts: END })];
+    faults.extend([2, 3].map(|from| (BAD, late_replies(from))));
+    let report = play(&loaded(5, faults, 20, ms(25_000)));
+    assert_eq!(report.term, 1);
+    assert!(latency(&report, 100) < Link::Distant.usual_latency(), "{:?}", latency(&report, 100));
+}
+
+/// A follower that held back entries for the first candidate could not do so again when a quorum suspects the leader,
+/// and the leader would win with its longer log.
+#[test]
+fn followers_that_suspect_a_busy_leader_one_after_another_replace_it_in_one_term() {
+    let starts = (0..).map(|turn| BAD + turn * ms(1300));
+    let faults: Faults = starts.zip((2..=5).map(late_replies)).collect();
+    for seed in 0..4 {
+        let report =
+            play(&Plan { seed, sync_time: ms(5)..=ms(20), ..loaded(5, faults.clone(), 100, ms(20_000)) });
+        assert_eq!(report.term, 2);
+        assert_ne!(report.leaders[1].1, 1);
+        assert!(latency(&report, 100) < ms(1000), "{:?}", latency(&report, 100));
     }
 }

@@ -143,12 +143,30 @@ const CLUSTER: &[Mutant] = &[
     mutant(
         "the followers never suspect a leader",
         "bad_links::a_leader_on_a_lossy_link_is_replaced_and_no_hold_is_lost",
-        &[edit("node/suspicion.rs", "let is_suspect = ", "let is_suspect = !PLANTED && ")],
+        &[edit("peer/suspicion.rs", "let is_suspect = ", "let is_suspect = !PLANTED && ")],
     ),
     mutant(
         "the voters keep appending a suspect's entries during an election",
         "bad_links::a_leader_that_keeps_appending_is_replaced_by_the_first_campaign",
-        &[edit("peer/failover.rs", "id == leader && until", "!PLANTED && id == leader && until")],
+        &[edit("peer/suspicion.rs", "&& now < until", "&& now < until && !PLANTED")],
+    ),
+    mutant(
+        "a follower with a hung disk suspects the leader",
+        "second_faults::three_nodes_with_a_distant_leader",
+        &[edit(
+            "peer/suspicion.rs",
+            "sync_latency < self.slow_sync",
+            "(PLANTED || sync_latency < self.slow_sync)",
+        )],
+    ),
+    mutant(
+        "a follower supports a candidate that has no quorum",
+        "second_faults::followers_that_cannot_win_delay_no_commit",
+        &[edit(
+            "peer/suspicion.rs",
+            "term.candidates.len() < needs",
+            "(!PLANTED && term.candidates.len() < needs)",
+        )],
     ),
     in_core(
         "a base grant is sent after its lease has expired",
