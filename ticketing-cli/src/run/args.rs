@@ -145,14 +145,15 @@ Exit codes:
   76   indeterminate: the command did not run, but the lock may be held
   77   the secret or certificate was rejected, or the secret does not cover a key
   78   the server does not support an option, or needs --state-dir for a job
-  79   the command was stopped: the lease expired, --max-hold was reached or
-       the lock was lost
+  79   the command or its background work was stopped: the lease expired,
+       --max-hold was reached or the lock was lost
   80   the command succeeded, but the lock was lost meanwhile
   82   a job's command exited with 0, but its number may not be recorded, or it
        had been asked to stop
   83   an at-most-once job did not run, but its number may be recorded
   84   a job's recorded number is in the future: check clocks and zones
-  85   the command succeeded, but left processes that had to be stopped
+  85   the command succeeded, but its background work took too long, or was
+       interrupted by a request to exit
   126  the command cannot be executed
   127  the command was not found";
 

@@ -9,6 +9,7 @@ use ticketing_tokio::now;
 use super::context::{End, Run};
 use super::guard::Guard;
 use super::hold::{HoldEnd, MinimumHold};
+use super::lifecycle::{Cause, State};
 use super::once::JobRun;
 use super::processes::list;
 use super::work::{self, Leftovers};
@@ -80,21 +81,27 @@ impl Run<'_> {
 
     /// Names the leftover processes that were stopped. The end of the lease has its own message, and another remedy.
     fn report_leftovers(&self, end: &work::End) {
-        let Some(names) = end.stopped.as_ref().filter(|_| !end.lease_over) else { return };
-        let stopped = format!("the command left processes running, which were stopped{}", list(names));
-        if end.is_incomplete {
-            self.warn(&format!(
+        let stopped = format!("the command left processes running, which were stopped{}", list(&end.stopped));
+        match end.state {
+            _ if end.lease_over => {}
+            State::Incomplete(Cause::Request) if end.stopped.is_empty() => self.warn(
+                "a request to exit may have reached the command's background work too, so that work may be incomplete",
+            ),
+            State::Incomplete(Cause::Request) => {
+                self.warn(&format!("{stopped} after a request to exit, so its work may be incomplete"));
+            }
+            State::Incomplete(_) => self.warn(&format!(
                 "{stopped}, so its work may be incomplete; make it wait for its work, or add --stop-leftovers if \
                  they are only helpers; start a daemon with setsid, and redirect the daemon's output \
                  (>/dev/null 2>&1), which otherwise keeps a logger such as tee alive"
-            ));
-        } else if self.args.stop_leftovers {
-            self.detail(&stopped);
-        } else if end.others == Leftovers::None {
-            self.warn(&format!(
+            )),
+            _ if end.stopped.is_empty() => {}
+            _ if self.args.stop_leftovers => self.detail(&stopped),
+            _ if end.others == Leftovers::None => self.warn(&format!(
                 "{stopped}; it must wait for its work, and helpers that other jobs share must start outside \
                  `ticketing run`"
-            ));
+            )),
+            _ => {}
         }
     }
 
@@ -224,6 +231,7 @@ impl Run<'_> {
             Leftovers::StillRunning => {
                 "the command's processes owned by another user are still running without the lock"
             }
+            _ if end.is_incomplete => "the command's background work was stopped",
             _ if end.out_of_reach => "the command kept running until it exited on its own",
             _ => "the command was stopped",
         };

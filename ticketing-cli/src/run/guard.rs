@@ -15,7 +15,6 @@ use std::ffi::OsString;
 use std::fmt::Display;
 use std::fs::File;
 use std::io::{self, Read as _};
-use std::mem;
 use std::os::fd::AsFd as _;
 use std::os::unix::process::CommandExt as _;
 use std::process::{Command, ExitStatus, Stdio};
@@ -30,20 +29,21 @@ use ticketing_proto::checkpoint::Report;
 use ticketing_tokio::{Instant, now};
 
 pub(crate) use self::handle::GUARD;
-pub(super) use self::handle::{Guard, State};
-use self::message::{Event, Instruction, Message as _};
+pub(super) use self::handle::{Guard, GuardState};
+use self::message::Message;
 pub(crate) use self::witness::IDLE;
 use self::witness::Witness;
-use super::lease::{Deadlines, StopSchedule, StopSignal, WindDown};
-use super::processes::{GUARD_NAME, pid};
+use super::lease::{Deadlines, StopSignal};
+use super::lifecycle::{Cause, Input, State};
+use super::processes::{GUARD_NAME, MAX_NAMES, pid};
 use super::reaper::Change;
-use super::release::{KILLED, LEFTOVERS, ReleaseRequest, failure, success, take};
-use super::target::{KillMode, Target};
+use super::release::{KILLED, LEASE_ENDED, LEFTOVERS, ReleaseRequest, failure, success, take};
+use super::requests::ends_wait;
+use super::target::Target;
 use super::terminal::Terminal;
 use super::{pipe, reaper, start};
 use crate::clock::from_argument;
 use crate::exit::say;
-use crate::lock::signals::Hangup;
 use crate::system::{self, SignalQueue};
 
 /// The most children to reap between two checks of the deadline.
@@ -83,27 +83,22 @@ fn guard(mut arguments: impl Iterator<Item = OsString>) -> Option<()> {
     step("change its directory to /", env::set_current_dir("/"))?;
     step("open /dev/null", close_streams())?;
     let mut supervisor = Supervisor {
-        target: Target::new(getpid(), command),
-        watch: StopSchedule::new(deadlines),
+        target: Target::new(getpid(), command, deadlines),
         instructions: Some(instructions),
         events,
         unsent: VecDeque::new(),
         signals,
-        status: None,
         // Failing to start the witness is not fatal. Only the signals that the command handles then go unnoticed.
         witness: Terminal::open()
             .filter(|_| system::TRACKS_DESCENDANTS)
             .and_then(|_| Witness::start(getpid()).ok()),
-        hangup: Hangup::default(),
-        was_interrupted: false,
-        has_signalled: false,
-        awaits_leftovers: false,
-        has_stopped_leftovers: false,
+        terminal: None,
+        is_finished: false,
         is_childless: false,
         job: None,
         next_due: None,
     };
-    supervisor.report(Event::Ready(command));
+    supervisor.report(Message::Ready(command));
     if supervisor.supervise(&mut lock.until) {
         lock.release(supervisor.job_result());
     }
@@ -147,25 +142,18 @@ pub(crate) fn idle() -> u8 {
 /// The state of the guard process.
 struct Supervisor {
     target: Target,
-    watch: StopSchedule,
     /// `None` once `run` has died.
     instructions: Option<File>,
     events: File,
     /// Events that did not fit in the pipe of a stopped `run`.
-    unsent: VecDeque<Event>,
+    unsent: VecDeque<Message>,
     signals: SignalQueue,
-    status: Option<ExitStatus>,
     /// Only on a terminal, and until the command exits.
     witness: Option<Witness>,
-    hangup: Hangup,
-    /// `run` or the terminal asked the command to exit.
-    was_interrupted: bool,
-    /// The guard has signalled the command.
-    has_signalled: bool,
-    /// The command has succeeded, and the processes that it left are part of its work.
-    awaits_leftovers: bool,
-    /// The guard has signalled the processes that the command left.
-    has_stopped_leftovers: bool,
+    /// The terminal, if it was still there when the command exited.
+    terminal: Option<Terminal>,
+    /// No process is left to wait for.
+    is_finished: bool,
     is_childless: bool,
     /// The number of the job that the command runs, unless that is a forced repeat.
     job: Option<u64>,
@@ -177,7 +165,6 @@ impl Supervisor {
     /// Enforces the lease, whose end `until` follows renewals. Returns whether to release the lock: `run` has
     /// died and no work is left.
     fn supervise(&mut self, until: &mut Instant) -> bool {
-        let mut is_finished = false;
         loop {
             // Read the clock first, so that after a pause every queued renewal and exit is seen before
             // acting.
@@ -188,64 +175,60 @@ impl Supervisor {
             if let Some(witness) = &mut self.witness {
                 witness.poll();
             }
-            self.relay_signals();
+            self.read_signals();
             self.reap();
-            let act = self.watch.act(now);
-            is_finished =
-                is_finished || (self.watch.is_stopping() && self.target.confirm_finished(self.is_childless));
-            if let Some(act) = act.filter(|_| !is_finished) {
-                self.enforce(act);
+            let act = self.target.lifecycle.poll_signal(now);
+            if !self.is_finished && self.target.lifecycle.schedule.is_stopping() {
+                let is_finished = self.target.confirm_finished(self.is_childless);
+                // A request to exit that has just ended the processes still counts.
+                self.read_signals();
+                self.is_finished = is_finished;
             }
-            if self.instructions.is_none()
-                && (is_finished || (now >= *until && self.watch.is_kill_overdue(now)))
-            {
-                return is_finished;
+            if let Some(act) = act.filter(|_| !self.is_finished) {
+                self.enforce(now, act);
             }
             self.flush();
-            self.wait((!is_finished || !self.unsent.is_empty()).then(|| self.watch.sleep_interval(now)));
+            let schedule = &self.target.lifecycle.schedule;
+            if self.instructions.is_none()
+                && (self.is_finished || (now >= *until && schedule.is_kill_overdue(now)))
+            {
+                return self.is_finished;
+            }
+            self.wait((!self.is_finished || !self.unsent.is_empty()).then(|| schedule.sleep_interval(now)));
         }
     }
 
     /// Returns the job's result, if it is known (`JB-6`). The server ignores it if `run` has recorded one (`JB-15`).
     fn job_result(&self) -> Option<Report> {
         let number = self.job?;
-        match self.target.kill_mode {
-            KillMode::All => Some(failure(number, KILLED)),
-            KillMode::Group if self.awaits_leftovers && self.has_stopped_leftovers => {
-                Some(failure(number, LEFTOVERS))
-            }
-            KillMode::Group => self.next_due.map(|due| success(number, due)),
+        let state = self.target.lifecycle.state();
+        if !state.has_succeeded() {
+            return Some(failure(number, KILLED));
         }
+        self.next_due.map(|due| match state {
+            State::Incomplete(Cause::Lease) => failure(number, LEASE_ENDED),
+            State::Incomplete(_) => failure(number, LEFTOVERS),
+            _ => success(number, due),
+        })
     }
 
     /// Applies the waiting orders. Returns `false` if the guard is to exit.
     fn read_instructions(&mut self, now: Instant, until: &mut Instant) -> bool {
+        let lifecycle = &mut self.target.lifecycle;
         while let Some(instructions) = &self.instructions {
-            match Instruction::read(instructions) {
+            match Message::read(instructions) {
                 Ok(None) => break,
-                Ok(Some(Instruction::Extend(valid_until))) => {
-                    self.watch.extend(valid_until.saturating_since(*until));
+                Ok(Some(Message::Extend(valid_until))) => {
+                    lifecycle.schedule.extend(valid_until.saturating_since(*until));
                     *until = valid_until.max(*until);
                 }
-                Ok(Some(Instruction::Stop)) => self.watch.stop_now(now),
-                Ok(Some(Instruction::WindDown(how))) => {
-                    self.awaits_leftovers |= matches!(how, WindDown::Finish(_));
-                    self.watch.wind_down(now, how);
-                }
-                Ok(Some(Instruction::Request(request))) => self.target.requests.record(request),
-                Ok(Some(Instruction::Terminated)) => self.target.note_terminated(),
-                Ok(Some(Instruction::Job(number))) => self.job = Some(number),
-                Ok(Some(Instruction::Succeeded(due))) => self.next_due = Some(due),
-                Ok(Some(Instruction::Interrupted)) => self.was_interrupted = true,
-                Ok(Some(Instruction::Hangup)) if self.status.is_some() => self.was_interrupted = true,
-                Ok(Some(Instruction::Hangup)) => self.hangup.record(now),
-                Ok(Some(Instruction::Exit)) => return false,
-                Err(_) => {
+                Ok(Some(Message::Input(at, input))) => lifecycle.handle_input(at, input),
+                Ok(Some(Message::Job(number))) => self.job = Some(number),
+                Ok(Some(Message::Succeeded(due))) => self.next_due = Some(due),
+                Ok(Some(Message::Exit)) => return false,
+                Ok(Some(_)) | Err(_) => {
                     self.instructions = None;
-                    // The background work of a success, or of a job that will be recorded, keeps its time.
-                    if !self.awaits_leftovers && self.next_due.is_none() {
-                        self.watch.stop_now(now);
-                    }
+                    lifecycle.handle_input(now, Input::RunKilled);
                 }
             }
         }
@@ -253,20 +236,27 @@ impl Supervisor {
     }
 
     /// Passes signals on to `run`, because those sent to the command's parent, as in `kill $PPID`, are meant
-    /// for it.
-    fn relay_signals(&mut self) {
+    /// for it. During the wait for background work, when `run` may be dead, acts on a request to exit.
+    fn read_signals(&mut self) {
+        let mut has_request = self.terminal.as_ref().is_some_and(Terminal::has_hung_up);
         while let Some(signal) = self.signals.pop() {
-            if signal != Signal::SIGCHLD as i32 && self.status.is_none() {
-                self.report_if_possible(Event::Signalled(signal));
+            has_request |= ends_wait(signal);
+            if signal != Signal::SIGCHLD as i32 && self.target.lifecycle.status().is_none() {
+                self.report_if_possible(Message::Signalled(signal));
             }
+        }
+        if has_request && !self.is_finished && self.target.lifecycle.state() == State::Waiting {
+            self.share(Input::Interrupt);
         }
     }
 
     fn reap(&mut self) {
-        if self.status.is_none() {
+        if self.target.lifecycle.status().is_none() {
             match reaper::change(self.target.command(), WaitIdOptions::STOPPED | WaitIdOptions::CONTINUED) {
-                Ok(Some(Change::Stopped(signal))) => self.report_if_possible(Event::Suspended(Some(signal))),
-                Ok(Some(Change::Continued)) => self.report_if_possible(Event::Suspended(None)),
+                Ok(Some(Change::Stopped(signal))) => {
+                    self.report_if_possible(Message::Suspended(Some(signal)))
+                }
+                Ok(Some(Change::Continued)) => self.report_if_possible(Message::Suspended(None)),
                 _ => {}
             }
         }
@@ -278,7 +268,7 @@ impl Supervisor {
                     if !system::TRACKS_DESCENDANTS {
                         reaper::reap(child);
                     }
-                    if child == self.target.command() && self.status.is_none() {
+                    if child == self.target.command() && self.target.lifecycle.status().is_none() {
                         self.note_exit(status);
                     }
                     self.witness.take_if(|witness| witness.pid() == child);
@@ -286,53 +276,48 @@ impl Supervisor {
                 }
                 Err(Errno::ECHILD) if !self.is_childless => {
                     self.is_childless = true;
-                    self.report(Event::Childless);
+                    self.report(Message::Childless);
                 }
                 Ok(None) | Err(_) => break,
             }
-        }
-        if let Some(status) = self.status {
-            self.target.kill_mode = KillMode::after(status, self.was_interrupted || self.has_signalled);
         }
     }
 
     fn note_exit(&mut self, status: ExitStatus) {
         // The witness goes first, so that `run` does not take it for a leftover process.
-        let requests = self.witness.take().map(Witness::finish).unwrap_or_default();
-        if !requests.is_empty() || self.hangup.explains_exit(now()) {
-            self.was_interrupted = true;
-            self.report(Event::Interrupted);
+        for request in self.witness.take().map(Witness::finish).unwrap_or_default() {
+            self.share(Input::Request(request));
         }
-        for request in requests {
-            self.target.requests.record(request);
-            self.report(Event::Request(request));
-        }
-        self.target.requests.note_command_exit();
-        self.status = Some(status);
-        self.report(Event::Exited(status));
+        self.terminal = Terminal::open();
+        self.share(Input::Exited(status));
     }
 
-    fn enforce(&mut self, act: StopSignal) {
-        if self.status.is_none() && !mem::replace(&mut self.has_signalled, true) {
-            // Report first, so that `run` knows why the command exited.
-            self.report(Event::Terminating);
-        }
-        if self.status.is_some() && !mem::replace(&mut self.has_stopped_leftovers, true) {
-            self.report(Event::StoppingLeftovers);
-        }
-        if act == StopSignal::Term {
-            self.report(Event::Terminated);
+    /// Reports a signal and then sends it, so that `run` knows of it by the time that it sees the effect.
+    fn enforce(&mut self, now: Instant, act: StopSignal) {
+        if let Some(input) = self.target.lifecycle.announcement(now, act) {
+            // One name more than a message shows tells `run` that there are others.
+            for name in self.target.names_reached_by(act).into_iter().take(MAX_NAMES + 1) {
+                self.report(Message::Stopping(name));
+            }
+            self.share(input);
         }
         self.target.apply(act);
     }
 
-    fn report(&mut self, event: Event) {
+    /// Passes an input to the lifecycles of both supervisors.
+    fn share(&mut self, input: Input) {
+        let now = now();
+        self.target.lifecycle.handle_input(now, input);
+        self.report(Message::Input(now, input));
+    }
+
+    fn report(&mut self, event: Message) {
         self.unsent.push_back(event);
         self.flush();
     }
 
     /// Reports an event that the command can cause any number of times, unless `run` has fallen behind.
-    fn report_if_possible(&mut self, event: Event) {
+    fn report_if_possible(&mut self, event: Message) {
         if self.unsent.is_empty() {
             self.report(event);
         }

@@ -40,21 +40,10 @@ impl Deadlines {
 }
 
 /// The signal to send to the command's processes.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) enum StopSignal {
     Term,
     Kill,
-}
-
-/// The time that the processes which the command has left get to exit.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum WindDown {
-    /// They get SIGTERM after [`LINGER`].
-    Linger,
-    /// They are the background work of a successful command, and get SIGTERM only after this time.
-    Finish(Duration),
-    /// The command was asked to exit, and they have this time in all.
-    CleanUp(Duration),
 }
 
 /// Decides when to stop the work. It returns `Term` once, and `Kill` on every call after the deadline.
@@ -78,20 +67,22 @@ impl StopSchedule {
     /// whichever comes first.
     pub(crate) fn stop_now(&mut self, now: Instant) {
         self.is_final = true;
-        self.stop_by(now, now + self.lease.grace);
+        self.lease.term_at = self.lease.term_at.min(now);
+        self.lease.kill_at = self.lease.kill_at.min(now + self.lease.grace);
     }
 
-    /// Schedules the stop of the processes that the command has left. The lease still applies, with its renewals,
-    /// and so does any earlier schedule.
-    pub(crate) fn wind_down(&mut self, now: Instant, how: WindDown) {
-        let term_at = match how {
-            WindDown::Linger => now + LINGER,
-            WindDown::Finish(time) => now + LINGER.max(time),
-            WindDown::CleanUp(time) => return self.stop_by(now + LINGER.min(time / 2), now + time),
-        };
+    /// Gives leftover processes `time` to finish, but at least [`LINGER`], and then the grace period.
+    pub(crate) fn stop_after(&mut self, now: Instant, time: Duration) {
+        let term_at = now + LINGER.max(time);
         self.stop_by(term_at, term_at + self.lease.grace);
     }
 
+    /// Gives the processes of a command that was asked to exit `time` in all.
+    pub(crate) fn stop_within(&mut self, now: Instant, time: Duration) {
+        self.stop_by(now + LINGER.min(time / 2), now + time);
+    }
+
+    /// The lease still applies, with its renewals, and so does any earlier schedule.
     fn stop_by(&mut self, term_at: Instant, kill_at: Instant) {
         let (term_before, kill_before) = self.early.unwrap_or((term_at, kill_at));
         self.early = Some((term_at.min(term_before), kill_at.min(kill_before)));
@@ -123,9 +114,9 @@ impl StopSchedule {
         self.is_final || self.early.is_some()
     }
 
-    /// Returns the next signal that [`act`](Self::act) will return.
-    pub(crate) fn next_signal(&self) -> StopSignal {
-        if self.next() < self.kill_at() { StopSignal::Term } else { StopSignal::Kill }
+    /// Returns whether the end of the lease, or [`stop_now`](Self::stop_now), calls for a signal.
+    pub(crate) fn is_lease_ending(&self, now: Instant) -> bool {
+        now >= self.lease.term_at
     }
 
     /// Returns whether killed processes have had enough time to exit.
@@ -145,7 +136,7 @@ impl StopSchedule {
     }
 
     /// Returns the next deadline.
-    pub(crate) fn next(&self) -> Instant {
+    fn next(&self) -> Instant {
         if self.has_acted { self.kill_at() } else { self.term_at().min(self.kill_at()) }
     }
 
@@ -216,8 +207,8 @@ mod tests {
     #[test]
     fn leftovers_linger_and_then_get_the_grace_period() {
         let mut watch = StopSchedule::new(deadlines());
-        watch.wind_down(at(1000), WindDown::Linger);
-        assert_eq!((watch.act(at(2999)), watch.next_signal()), (None, StopSignal::Term));
+        watch.stop_after(at(1000), LINGER);
+        assert_eq!(watch.act(at(2999)), None);
         assert_eq!((watch.act(at(3000)), watch.next()), (Some(StopSignal::Term), at(5000)));
     }
 
@@ -225,7 +216,7 @@ mod tests {
     fn background_work_gets_its_time_within_the_lease() {
         for (time, renewal, term_at) in [(30, 60, 31_000), (30, 0, 8000), (4, 0, 5000), (0, 0, 3000)] {
             let mut watch = StopSchedule::new(deadlines());
-            watch.wind_down(at(1000), WindDown::Finish(Duration::from_secs(time)));
+            watch.stop_after(at(1000), Duration::from_secs(time));
             assert!(watch.extend(Duration::from_secs(renewal)));
             assert_eq!(watch.act(at(term_at - 1)), None);
             assert_eq!((watch.act(at(term_at)), watch.next()), (Some(StopSignal::Term), at(term_at + 2000)));
@@ -236,7 +227,7 @@ mod tests {
     fn a_clean_up_outlasts_the_lease_only_if_that_is_renewed() {
         for (renewal, kill_at) in [(0, 10_000), (10, 20_000), (60, 31_000)] {
             let mut watch = StopSchedule::new(deadlines());
-            watch.wind_down(at(1000), WindDown::CleanUp(CLEAN_UP));
+            watch.stop_within(at(1000), CLEAN_UP);
             assert_eq!(watch.act(at(3000)), Some(StopSignal::Term));
             assert!(watch.extend(Duration::from_secs(renewal)));
             assert_eq!(watch.act(at(kill_at - 1)), None);
@@ -248,9 +239,9 @@ mod tests {
     #[test]
     fn a_lost_lock_leaves_only_the_grace_period_for_a_clean_up() {
         let mut watch = StopSchedule::new(deadlines());
-        watch.wind_down(at(1000), WindDown::CleanUp(CLEAN_UP));
+        watch.stop_within(at(1000), CLEAN_UP);
         watch.stop_now(at(1500));
-        watch.wind_down(at(1500), WindDown::CleanUp(CLEAN_UP));
+        watch.stop_within(at(1500), CLEAN_UP);
         assert_eq!((watch.act(at(1500)), watch.next()), (Some(StopSignal::Term), at(3500)));
     }
 

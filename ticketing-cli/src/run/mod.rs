@@ -18,6 +18,8 @@
 //!   signal state ([`crate::dispositions`]). Its process group ID is the guard's pid. `run` reaps the guard last, so
 //!   the ID cannot be reused while it may still be signalled.
 //!
+//! Both supervisors run the state machine in [`lifecycle`], which times the signals and decides the result.
+//!
 //! The interfaces that only Linux has are in [`system`]. Without them, there is no subreaper and no process
 //! table, so the supervisors reach only the command and its process group.
 //!
@@ -54,6 +56,7 @@ pub(crate) mod guard;
 mod hold;
 mod job;
 mod lease;
+mod lifecycle;
 mod mistakes;
 mod once;
 mod pipe;
@@ -83,14 +86,15 @@ use self::context::{End, Run, end_after_signal, is_job_in_foreground};
 use self::guard::Guard;
 use self::hold::MinimumHold;
 use self::job::PlannedJob;
-use self::lease::{CLEAN_UP, Deadlines, StopSchedule};
+use self::lease::{CLEAN_UP, Deadlines};
+use self::lifecycle::LeftoverRule;
 use self::once::JobRun;
 use self::processes::ProcessTable;
 use self::reaper::Reaper;
 use self::release::ReleaseRequest;
 use self::start::{LockInfo, SLOT};
 use self::terminal::Terminal;
-use self::work::{Interrupt, LeftoverRule, Work, interrupt_own_job};
+use self::work::{Interrupt, Work, interrupt_own_job};
 use crate::clock::wall_clock;
 use crate::destination::Destination;
 use crate::exit::{self, Failure};
@@ -293,8 +297,8 @@ impl Run<'_> {
         signals
             .handle_job_control()
             .map_err(|error| Failure::internal(format_args!("cannot install signal handlers: {error}")))?;
-        let watch = StopSchedule::new(self.deadlines(valid_until));
-        let mut work = Work::new(command, guard, reaper, watch, valid_until, held, terminal);
+        let deadlines = self.deadlines(valid_until);
+        let mut work = Work::new(command, guard, reaper, deadlines, valid_until, held, terminal);
         work.follow_renewal();
         // This fails only if the process has been killed, which `finish` then reports.
         drop(start::launch(launch, &self.command, &info, self.deadlines(held.valid_until()), foreground));

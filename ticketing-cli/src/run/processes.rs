@@ -1,5 +1,6 @@
 //! Reads the process table from `/proc`, on systems that have one.
 
+use std::array;
 use std::collections::{BTreeSet, HashMap};
 use std::ffi::CStr;
 use std::fs;
@@ -22,7 +23,7 @@ const TICK_MILLIS: u64 = 10;
 const PID_BITS: u32 = 22;
 
 /// The most process names in one message.
-const MAX_NAMES: usize = 10;
+pub(super) const MAX_NAMES: usize = 10;
 
 /// The name of a guard process. It must not match `pkill -f ticketing`, which would kill both supervisors.
 pub(super) const GUARD_NAME: &CStr = c"lock-guard";
@@ -61,6 +62,22 @@ impl Moment {
     }
 }
 
+/// The kernel's name for a process, padded with zeros. The default stands for processes that the table does not show.
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(crate) struct Name(pub(super) [u8; 16]);
+
+impl Name {
+    pub(super) fn new(bytes: &[u8]) -> Self {
+        Self(array::from_fn(|index| bytes.get(index).copied().unwrap_or(0)))
+    }
+
+    /// Returns the first word, because some programs append their arguments.
+    fn word(&self) -> Option<String> {
+        let name = String::from_utf8_lossy(&self.0);
+        name.trim_end_matches('\0').split_whitespace().next().map(|word| Escaped(word).to_string())
+    }
+}
+
 /// A snapshot of one process.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Process {
@@ -71,8 +88,7 @@ pub(super) struct Process {
     pub(super) is_alive: bool,
     /// The process has begun to exit, and adopts no more orphans.
     pub(super) is_exiting: bool,
-    /// The process is the guard of some `run`.
-    pub(super) is_guard: bool,
+    pub(super) name: Name,
     /// The ignored signals, except real-time ones.
     pub(super) ignored: SignalMask,
     /// Distinguishes processes that had the same pid.
@@ -97,16 +113,10 @@ impl Process {
             // A process whose main thread has exited looks like a zombie while its other threads run.
             is_alive: !matches!((state, threads), ("Z" | "X", "0" | "1")),
             is_exiting: flags.parse::<u32>().ok()? & PF_EXITING != 0,
-            is_guard: stat.get(name_start..name_end) == Some(GUARD_NAME.to_bytes()),
+            name: Name::new(stat.get(name_start..name_end)?),
             ignored: fields.get(30).and_then(|ignored| ignored.parse().ok()).unwrap_or(0),
             start_time: start_time.parse().ok()?,
         })
-    }
-
-    /// Returns the first word of the kernel's name for the process. Some programs append their arguments to that.
-    pub(super) fn name(&self) -> Option<String> {
-        let name = fs::read(format!("/proc/{}/comm", self.pid)).ok()?;
-        String::from_utf8_lossy(&name).split_whitespace().next().map(str::to_owned)
     }
 
     pub(super) fn started(&self) -> Moment {
@@ -181,13 +191,15 @@ fn all_processes() -> impl Iterator<Item = Process> {
 }
 
 /// Returns process names in parentheses after a space, if there are any.
-pub(super) fn list(names: &BTreeSet<String>) -> String {
+pub(super) fn list(names: &BTreeSet<Name>) -> String {
+    let mut names: Vec<_> = names.iter().filter_map(Name::word).collect();
+    names.dedup();
     if names.is_empty() {
         return String::new();
     }
-    let shown: Vec<_> = names.iter().take(MAX_NAMES).map(|name| Escaped(name).to_string()).collect();
     let rest = if names.len() > MAX_NAMES { " and others" } else { "" };
-    format!(" ({}{rest})", shown.join(", "))
+    names.truncate(MAX_NAMES);
+    format!(" ({}{rest})", names.join(", "))
 }
 
 /// Returns a child's pid.

@@ -23,6 +23,8 @@ const MAX_LEN: usize = 1 << 24;
 pub(super) const KILLED: &str = "ticketing run was killed";
 /// The reason for the failure of a job whose background work had to be stopped.
 pub(super) const LEFTOVERS: &str = "background work was stopped";
+/// The reason for the failure of a job whose work outlasted its lease.
+pub(super) const LEASE_ENDED: &str = "stopped as the lease ended";
 
 /// A held lock and the connection settings needed to release it.
 pub(crate) struct ReleaseRequest {

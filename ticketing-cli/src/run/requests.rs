@@ -2,9 +2,17 @@
 
 use std::collections::BTreeMap;
 
+use nix::libc::{SIGHUP, SIGINT, SIGQUIT, SIGTERM};
 use nix::sys::signal::Signal;
 
 use super::processes::{Moment, Process, mask};
+use crate::dispositions::was_ignored;
+
+/// Returns whether a supervisor that receives this signal stops waiting for background work. The command has exited, so
+/// SIGHUP cannot mean a reload.
+pub(super) fn ends_wait(number: i32) -> bool {
+    matches!(number, SIGTERM | SIGINT | SIGQUIT | SIGHUP) && !was_ignored(number)
+}
 
 /// A signal that asked the command and its process group to exit.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -35,14 +43,14 @@ impl ExitRequests {
         self.current().next().is_none()
     }
 
-    pub(super) fn has_sigterm(&self) -> bool {
-        self.latest.contains_key(&Signal::SIGTERM)
+    pub(super) fn has(&self, signal: Signal) -> bool {
+        self.latest.contains_key(&signal)
     }
 
     /// Returns whether a member of the group was asked to exit, or is part of the clean-up of a parent that was.
     pub(super) fn cover(&self, member: &Process, is_parent_covered: bool) -> bool {
         // A trap can start its clean-up in the background and exit, so SIGTERM also covers later members.
-        if self.has_sigterm() {
+        if self.has(Signal::SIGTERM) {
             return true;
         }
         self.current().any(|ExitRequest { signal, at }| {

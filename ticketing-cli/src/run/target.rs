@@ -2,36 +2,21 @@
 
 use std::cell::Cell;
 use std::collections::{BTreeSet, HashSet};
-use std::mem;
-use std::process::ExitStatus;
 
 use nix::errno::Errno;
-use nix::sys::signal::{SIGKILL, kill, killpg};
+use nix::sys::signal::{SIGKILL, SIGTERM, kill, killpg};
 use nix::unistd::{Pid, getpgid, getpid};
 use rustix::process::{Signal, kill_process_group};
 
-use super::lease::StopSignal;
-use super::processes::{Process, ProcessTable};
-use super::requests::ExitRequests;
+use super::lease::{Deadlines, StopSignal};
+use super::lifecycle::Lifecycle;
+use super::processes::{GUARD_NAME, Name, Process, ProcessTable};
 use crate::system::Handle;
 
-/// Which processes must exit before the lock is released.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum KillMode {
-    /// The command's process group and every descendant.
-    All,
-    /// Only the process group. A command that succeeds may leave daemons behind.
-    Group,
-}
-
-impl KillMode {
-    /// Returns the mode once the command has exited. One that was asked to exit has not succeeded.
-    pub(super) fn after(status: ExitStatus, was_interrupted: bool) -> Self {
-        if status.success() && !was_interrupted { Self::Group } else { Self::All }
-    }
-}
-
 /// The command, its process group and its descendants.
+///
+/// The processes *in scope* must exit before the lock is released. After a success, those are the group's members, and
+/// otherwise also every descendant.
 #[derive(Debug)]
 pub(super) struct Target {
     /// The guard's pid, which stays reserved because `run` reaps the guard last.
@@ -43,17 +28,14 @@ pub(super) struct Target {
     root: Pid,
     /// The pids and process groups of children of `root` that the command did not start.
     unrelated: Vec<Pid>,
-    pub(super) requests: ExitRequests,
-    /// One of the supervisors has sent its SIGTERM.
-    is_terminated: bool,
-    pub(super) kill_mode: KillMode,
+    pub(super) lifecycle: Lifecycle,
     /// The member of the group that was last seen alive. Checking it saves a scan of all the host's processes.
     live_member: Cell<Option<Pid>>,
 }
 
 impl Target {
     /// `command` must be a child of `guard` that has not yet been told to start.
-    pub(super) fn new(guard: Pid, command: Pid) -> Self {
+    pub(super) fn new(guard: Pid, command: Pid, lease: Deadlines) -> Self {
         let handle = Handle::open(command).ok();
         Self {
             group: guard,
@@ -61,9 +43,7 @@ impl Target {
             handle,
             root: guard,
             unrelated: Vec::new(),
-            requests: ExitRequests::default(),
-            is_terminated: false,
-            kill_mode: KillMode::All,
+            lifecycle: Lifecycle::new(lease),
             live_member: Cell::new(None),
         }
     }
@@ -98,14 +78,8 @@ impl Target {
         _ = kill_process_group(group, signal);
     }
 
-    /// Records that the other supervisor has sent the one SIGTERM.
-    pub(super) const fn note_terminated(&mut self) {
-        self.is_terminated = true;
-    }
-
-    pub(super) fn apply(&mut self, act: StopSignal) {
+    pub(super) fn apply(&self, act: StopSignal) {
         match act {
-            StopSignal::Term if mem::replace(&mut self.is_terminated, true) => {}
             StopSignal::Term => self.term(),
             StopSignal::Kill => self.kill(),
         }
@@ -128,7 +102,8 @@ impl Target {
     /// Returns whether SIGTERM must not go to the whole process group. Only the process table shows which members
     /// have ignored another request.
     fn is_group_asked(&self) -> bool {
-        self.requests.has_sigterm() || (!self.requests.is_empty() && ProcessTable::open().is_some())
+        let requests = &self.lifecycle.requests;
+        requests.has(SIGTERM) || (!requests.is_empty() && ProcessTable::open().is_some())
     }
 
     /// Returns the descendants in scope that no request to exit covers.
@@ -137,11 +112,11 @@ impl Target {
         let mut unasked = Vec::new();
         self.visit_descendants(|process| {
             // A nested `run` passes its own signal on to everything below its guard.
-            if process.is_guard {
+            if process.name == Name::new(GUARD_NAME.to_bytes()) {
                 return false;
             }
             if self.is_reached_by_send(process)
-                && self.requests.cover(process, covered.contains(&process.parent))
+                && self.lifecycle.requests.cover(process, covered.contains(&process.parent))
             {
                 covered.insert(process.pid);
             } else {
@@ -150,6 +125,10 @@ impl Target {
             true
         });
         unasked
+    }
+
+    const fn spares_daemons(&self) -> bool {
+        self.lifecycle.state().has_succeeded()
     }
 
     fn is_reached_by_send(&self, process: &Process) -> bool {
@@ -166,7 +145,7 @@ impl Target {
         });
         // With `hidepid`, the walk misses processes such as `ssh-agent`. They end up as children of the root,
         // which alone can be sure that their pids have not been reused.
-        if self.kill_mode == KillMode::All && self.root == getpid() {
+        if !self.spares_daemons() && self.root == getpid() {
             for child in self.children_of_root() {
                 _ = kill(child, SIGKILL);
             }
@@ -176,7 +155,7 @@ impl Target {
     /// Returns whether nothing in scope can run any more. `is_childless` means that every descendant has
     /// exited.
     pub(super) fn confirm_finished(&self, is_childless: bool) -> bool {
-        let is_finished = (is_childless || self.kill_mode == KillMode::Group) && self.is_group_empty();
+        let is_finished = (is_childless || self.spares_daemons()) && self.is_group_empty();
         if is_finished {
             // The check of the group can miss a member that forks.
             self.send(Signal::KILL);
@@ -216,18 +195,23 @@ impl Target {
         processes.any(|process| process.is_alive && kill(process.pid, None) == Err(Errno::EPERM))
     }
 
-    /// Returns the names of the processes that `act` would reach, or `None` if there are none. The set is empty if
-    /// the process table does not show them.
-    pub(super) fn names_reached_by(&self, act: StopSignal) -> Option<BTreeSet<String>> {
-        let processes = match (self.kill_mode, act) {
-            (KillMode::Group, _) => self.members(),
-            (KillMode::All, StopSignal::Term) => self.unasked_descendants(),
-            (KillMode::All, StopSignal::Kill) => self.descendants(),
+    /// Returns the names of the leftover processes that `act` would reach. The end of the lease needs none.
+    pub(super) fn names_reached_by(&self, act: StopSignal) -> BTreeSet<Name> {
+        let processes = match act {
+            _ if self.lifecycle.status().is_none() || self.lifecycle.state().is_lease_over() => {
+                return BTreeSet::new();
+            }
+            _ if self.spares_daemons() => self.members(),
+            StopSignal::Term => self.unasked_descendants(),
+            StopSignal::Kill => self.descendants(),
         };
-        let names: BTreeSet<_> =
-            processes.iter().filter(|process| process.is_alive).filter_map(Process::name).collect();
+        let mut names: BTreeSet<_> =
+            processes.iter().filter(|process| process.is_alive).map(|process| process.name).collect();
         let reaches_group = act == StopSignal::Kill || !self.is_group_asked();
-        (!names.is_empty() || (reaches_group && !self.is_group_empty())).then_some(names)
+        if names.is_empty() && reaches_group && !self.is_group_empty() {
+            names.insert(Name::default());
+        }
+        names
     }
 
     /// Returns the live descendants in scope.
@@ -243,7 +227,7 @@ impl Target {
     /// Visits parents before their children, so that a script cannot react to the death of its child. `visit`
     /// returns whether to visit the children of its process.
     fn visit_descendants(&self, mut visit: impl FnMut(&Process) -> bool) {
-        if self.kill_mode == KillMode::Group {
+        if self.spares_daemons() {
             return;
         }
         let Some(table) = ProcessTable::open() else { return };
@@ -287,8 +271,10 @@ pub(super) fn is_gone(group: Pid) -> bool {
 mod tests {
     use std::os::unix::process::CommandExt as _;
     use std::process::{Child, Command};
+    use std::time::Duration;
 
     use nix::sys::wait::{Id, WaitPidFlag, waitid};
+    use ticketing_tokio::now;
 
     use super::*;
     use crate::run::processes::pid;
@@ -302,7 +288,7 @@ mod tests {
         let leader = sleep_in_group(0);
         let group = pid(&leader);
         let mut members = [leader, sleep_in_group(group.as_raw())];
-        let target = Target::new(group, group);
+        let target = Target::new(group, group, Deadlines::of(now(), Duration::ZERO, Duration::ZERO));
         for _ in &members {
             assert!(!target.is_group_empty());
             let member = target.live_member.get().expect("a live member");

@@ -37,6 +37,12 @@ impl Terminal {
         self.foreground_group() == Some(group)
     }
 
+    /// Returns whether the terminal has hung up, unless SIGHUP is ignored, as under `nohup`. Writes to it then fail, which
+    /// can end a process before any SIGHUP arrives.
+    pub(crate) fn has_hung_up(&self) -> bool {
+        tcgetattr(&self.file).is_err() && !was_ignored(Signal::SIGHUP as i32)
+    }
+
     /// Restores the saved modes, which a killed command could not do itself.
     pub(crate) fn restore(&self) {
         if let Some(modes) = &self.modes {

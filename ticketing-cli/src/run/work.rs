@@ -17,26 +17,22 @@ use tokio::sync::Notify;
 use tokio::task::yield_now;
 use tokio::time::sleep;
 
-use super::guard::{Guard, State};
-use super::lease::{LINGER, StopSchedule, StopSignal, WindDown};
-use super::processes::{Moment, Process, list};
+use super::guard::{Guard, GuardState};
+use super::lease::{Deadlines, LINGER, StopSignal};
+use super::lifecycle::{Input, LeftoverRule, State};
+use super::processes::{Moment, Name, Process, list};
 use super::reaper::{Change, Reaper, change};
-use super::requests::ExitRequest;
-use super::target::{KillMode, Target, is_gone};
+use super::requests::{ExitRequest, ends_wait};
+use super::target::{Target, is_gone};
 use super::terminal::Terminal;
 use crate::dispositions::suspend;
 use crate::lock::client::Held;
-use crate::lock::signals::{self, Hangup, SignalEvent, Signals};
+use crate::lock::signals::{self, SignalEvent, Signals};
 use crate::system;
 
 /// The delay before resuming a stopped command, which avoids a busy loop if `run`'s own job cannot be
 /// stopped.
 const RESUME_DELAY: Duration = Duration::from_millis(50);
-
-/// How often to read the names of leftover processes, which can take a scan of all the host's processes.
-const NAMES_INTERVAL: Duration = Duration::from_secs(1);
-/// From this long before a signal, the names are read on every check.
-const NAMES_AHEAD: Duration = Duration::from_millis(100);
 
 /// The argument of `kill` for the caller's process group.
 const OWN_JOB: Pid = Pid::from_raw(0);
@@ -45,8 +41,8 @@ const OWN_JOB: Pid = Pid::from_raw(0);
 #[derive(Debug)]
 pub(crate) struct End {
     pub(crate) status: ExitStatus,
-    /// The command was signalled because of the lease, whatever its exit code, or it left processes that
-    /// outlived the lease.
+    pub(crate) state: State,
+    /// The work was signalled because of the lease, whatever the exit code, or left processes that outlived the lease.
     pub(crate) lease_over: bool,
     /// The command was killed by Ctrl-C.
     pub(crate) interrupted: Option<Interrupt>,
@@ -57,21 +53,12 @@ pub(crate) struct End {
     /// The time at which `run` noticed the exit.
     pub(crate) seen_at: Instant,
     pub(crate) others: Leftovers,
-    /// The known names of the leftover processes that had to be signalled, if there were any.
-    pub(crate) stopped: Option<BTreeSet<String>>,
-    /// The command succeeded, but its background work had to be signalled.
+    /// The leftover processes that had to be signalled.
+    pub(crate) stopped: BTreeSet<Name>,
+    /// The command succeeded, but its background work may have been cut short.
     pub(crate) is_incomplete: bool,
     /// The command ran as another user, so it could not be signalled.
     pub(crate) out_of_reach: bool,
-}
-
-/// How to treat the processes that the command leaves.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct LeftoverRule {
-    /// How long they may take after a success or a requested stop.
-    pub(crate) time: Duration,
-    /// After a success, they are part of the command's work, and not helpers to stop.
-    pub(crate) is_work: bool,
 }
 
 /// The outcome for the other processes that had to exit with the command.
@@ -101,7 +88,6 @@ pub(crate) struct Work<'a> {
     reaper: &'a Reaper,
     held: &'a Held,
     target: Target,
-    watch: StopSchedule,
     /// The last result of [`Reaper::unrelated`] from before the guard began to exit.
     unrelated: Vec<Pid>,
     /// The end of the last confirmed lease.
@@ -113,19 +99,6 @@ pub(crate) struct Work<'a> {
     out_of_reach: bool,
     /// `run` received a stop signal and forwarded it to the command.
     is_stop_forwarded: bool,
-    /// The command was asked to exit.
-    was_interrupted: bool,
-    /// A forwarded signal or the terminal asked for that.
-    is_stop_requested: bool,
-    hangup: Hangup,
-    /// The server no longer has the lock.
-    is_lost: bool,
-    /// See [`End::stopped`].
-    stopped: Option<BTreeSet<String>>,
-    /// When `run` began to wait for the background work of a successful command.
-    awaited_since: Option<Instant>,
-    /// `run` has signalled the processes that the command left, or got a request to exit that may have reached them.
-    has_stopped_leftovers: bool,
     /// No work is left.
     finished: bool,
 }
@@ -148,38 +121,30 @@ impl Drop for Work<'_> {
 }
 
 impl<'a> Work<'a> {
-    /// Takes charge of `command`, which has not started yet. `watch` has the deadlines for `valid_until`.
+    /// Takes charge of `command`, which has not started yet. `deadlines` are those of `valid_until`.
     pub(super) fn new(
         command: Pid,
         guard: &'a mut Guard,
         reaper: &'a Reaper,
-        watch: StopSchedule,
+        deadlines: Deadlines,
         valid_until: Instant,
         held: &'a Held,
         terminal: Option<Terminal>,
     ) -> Self {
         reaper.watch(command);
         // The command has no descendants yet, and it stays below the guard until that has died.
-        let unrelated = Some(reaper.unrelated()).filter(|_| guard.state() != State::Dead);
+        let unrelated = Some(reaper.unrelated()).filter(|_| guard.state() != GuardState::Dead);
         Self {
-            target: Target::new(guard.pid(), command),
+            target: Target::new(guard.pid(), command, deadlines),
             guard,
             reaper,
             held,
-            watch,
             unrelated: unrelated.unwrap_or_else(|| vec![getpgrp()]),
             valid_until,
             terminal,
             int: None,
             out_of_reach: false,
             is_stop_forwarded: false,
-            was_interrupted: false,
-            is_stop_requested: false,
-            hangup: Hangup::default(),
-            is_lost: false,
-            stopped: None,
-            awaited_since: None,
-            has_stopped_leftovers: false,
             finished: false,
         }
     }
@@ -195,10 +160,10 @@ impl<'a> Work<'a> {
         on_success: impl FnOnce(&Guard),
         warn: &impl Fn(&str),
     ) -> io::Result<End> {
-        let (status, lease_over) = match self.wait(signals, lease_stop, warn).await {
-            Ok(end) => end,
+        let status = match self.wait(signals, lease_stop, warn).await {
+            Ok(status) => status,
             Err(error) => {
-                self.stop_now();
+                self.share(Input::Stop);
                 self.sweep(signals, lease_stop, warn).await;
                 return Err(error);
             }
@@ -208,87 +173,64 @@ impl<'a> Work<'a> {
         signals.has_interrupt = false;
         let interrupted = self.interrupt(status);
         let failed_after_ctrl_c = !status.success() && self.has_caller_missed_ctrl_c();
-        for &request in &self.guard.observed.requests {
-            self.target.requests.record(request);
-        }
-        self.target.requests.note_command_exit();
-        self.is_stop_requested |= self.guard.observed.was_interrupted || self.hangup.explains_exit(seen_at);
-        self.was_interrupted |= self.is_stop_requested;
-        self.target.kill_mode = KillMode::after(status, self.was_interrupted || lease_over);
         let foreground = self.terminal.as_ref().and_then(Terminal::foreground_group);
         self.take_terminal_back(foreground, status);
         signals.restore_job_control();
-        if self.target.kill_mode == KillMode::Group {
+        if self.state() == State::Exited {
             // A service manager signals the command too, which can exit before `run` has read its own signal. A later
             // signal does not undo the success (`SC-9`).
             yield_now().await;
             signals.note_pending().await;
-            self.was_interrupted = signals.has_exit_request;
+            if signals.has_exit_request {
+                self.share(Input::Interrupt);
+            }
         }
-        let has_succeeded = self.target.kill_mode == KillMode::Group && !self.was_interrupted;
-        if has_succeeded && rule.is_work {
-            self.awaited_since = Some(seen_at);
-            self.wind_down(WindDown::Finish(rule.time));
-        } else {
-            self.wind_down(if self.is_stop_requested {
-                WindDown::CleanUp(rule.time)
-            } else {
-                WindDown::Linger
-            });
-        }
-        if has_succeeded {
+        self.share(Input::WindDown(rule));
+        if self.state().has_succeeded() {
             on_success(self.guard);
         }
         let others = self.sweep(signals, lease_stop, warn).await;
-        if self.target.kill_mode == KillMode::All {
+        let state = self.state();
+        if !state.has_succeeded() {
             // A descendant's job may have had the terminal.
             self.take_terminal_back(foreground, status);
         }
-        let lease_over = lease_over || others == Leftovers::StillRunning;
         self.finished = true;
-        let Self { was_interrupted, out_of_reach, .. } = self;
-        let is_incomplete = self.is_incomplete();
-        let mut stopped = self.stopped.take();
-        if self.awaited_since.is_some() {
-            // A deadline can pass while `run` is suspended, so only a signal shows that the work was cut short.
-            stopped = is_incomplete.then(|| stopped.unwrap_or_default());
-        }
         Ok(End {
             status,
-            lease_over,
+            state,
+            lease_over: state.is_lease_over() || others == Leftovers::StillRunning,
             interrupted,
             failed_after_ctrl_c,
-            was_interrupted,
+            was_interrupted: state == State::Interrupted,
             seen_at,
             others,
-            stopped,
-            is_incomplete,
-            out_of_reach,
+            stopped: mem::take(&mut self.guard.signalled),
+            is_incomplete: matches!(state, State::Incomplete(_)),
+            out_of_reach: self.out_of_reach,
         })
     }
 
-    /// Waits for the command. Returns its status, and whether it was signalled because of the lease.
+    /// Waits for the command, and returns its status.
     async fn wait(
         &mut self,
         signals: &mut Signals,
         lease_stop: &Notify,
         warn: &impl Fn(&str),
-    ) -> io::Result<(ExitStatus, bool)> {
+    ) -> io::Result<ExitStatus> {
         let mut missed_guard = false;
-        let mut was_signalled = false;
         loop {
             let state = self.observe(signals);
-            was_signalled |= self.guard.observed.was_terminated;
-            if was_signalled {
+            if self.state() == State::Terminated {
                 lease_stop.notify_one();
             }
-            if let Some(status) = self.guard.observed.status {
-                return Ok((status, was_signalled));
+            if let Some(status) = self.target.lifecycle.status() {
+                return Ok(status);
             }
-            if state == State::Dead {
+            if state == GuardState::Dead {
                 self.observe_stop()?;
             }
-            if let Some(signal) = self.guard.observed.suspended.take() {
+            if let Some(signal) = self.guard.suspended.take() {
                 self.follow_stop(signal).await;
                 continue;
             }
@@ -306,29 +248,24 @@ impl<'a> Work<'a> {
                      start `ticketing run` as that user",
                 );
             }
-            let guarded = state == State::Running;
+            let guarded = state == GuardState::Running;
             if !guarded && !mem::replace(&mut missed_guard, true) {
                 warn("the guard process was killed or stopped; enforcing the lease without it");
             }
             self.follow_lock();
             let now = now();
-            let act = self.watch.act(now);
+            let act = self.target.lifecycle.poll_signal(now);
             let has_exited = self.target.has_command_exited();
             match act {
                 Some(StopSignal::Term) if guarded => {}
                 // The command exited by itself, and its status decides what else must exit.
-                Some(_) if has_exited && !was_signalled => {}
-                Some(act) => {
-                    was_signalled = true;
-                    lease_stop.notify_one();
-                    self.note_interrupt();
-                    self.apply(act);
-                }
+                Some(_) if has_exited && self.state() != State::Terminated => {}
+                Some(act) => self.enforce(now, act),
                 None => {}
             }
             // Only the guard can collect the command's status. Only a pidfd shows an exit before that.
             let may_have_exited = has_exited || !system::TRACKS_DESCENDANTS;
-            if state == State::Stopped && (may_have_exited || act == Some(StopSignal::Kill)) {
+            if state == GuardState::Stopped && (may_have_exited || act == Some(StopSignal::Kill)) {
                 self.guard.resume();
             }
             match self.next_signal(signals, now).await {
@@ -340,17 +277,21 @@ impl<'a> Work<'a> {
     }
 
     /// Reads the guard's events and, if the guard is dead, takes over as the command's parent.
-    fn observe(&mut self, signals: &mut Signals) -> State {
+    fn observe(&mut self, signals: &mut Signals) -> GuardState {
         self.update_unrelated();
         let state = self.guard.state();
-        self.guard.read_events().into_iter().for_each(|signal| signals.relay(signal));
-        if self.guard.observed.has_sent_term {
-            self.target.note_terminated();
-        }
-        if state == State::Dead {
+        self.guard
+            .read_events(&mut self.target.lifecycle)
+            .into_iter()
+            .for_each(|signal| signals.relay(signal));
+        if state == GuardState::Dead {
             self.target.adopt(self.unrelated.clone());
-            self.guard.observed.status = self.guard.observed.status.or(self.reaper.reap_all());
-            self.guard.observed.is_childless = !self.target.has_adopted_children();
+            if let Some(status) = self.reaper.reap_all()
+                && self.target.lifecycle.status().is_none()
+            {
+                self.share(Input::Exited(status));
+            }
+            self.guard.is_childless = !self.target.has_adopted_children();
         }
         state
     }
@@ -364,7 +305,7 @@ impl<'a> Work<'a> {
         let current = self.reaper.unrelated();
         // Some sandboxes, such as gVisor, report no process flags.
         if Process::read(self.guard.pid()).is_some_and(|guard| !guard.is_exiting)
-            && self.guard.state() != State::Dead
+            && self.guard.state() != GuardState::Dead
         {
             self.unrelated = current;
         } else {
@@ -380,7 +321,7 @@ impl<'a> Work<'a> {
             return Err(Errno::ECHILD);
         }
         if let Ok(Some(Change::Stopped(signal))) = change(command, WaitIdOptions::STOPPED) {
-            self.guard.observed.suspended = Some(signal);
+            self.guard.suspended = Some(signal);
         }
         Ok(())
     }
@@ -391,48 +332,26 @@ impl<'a> Work<'a> {
         tokio::select! {
             event = signals.next() => Some(event),
             () = self.guard.changed() => None,
-            () = sleep(self.watch.sleep_interval(now)) => None,
+            () = sleep(self.target.lifecycle.schedule.sleep_interval(now)) => None,
         }
     }
 
-    fn note_interrupt(&mut self) {
-        if !mem::replace(&mut self.was_interrupted, true) {
-            self.guard.note_interrupt();
-        }
+    const fn state(&self) -> State {
+        self.target.lifecycle.state()
     }
 
-    /// Tells both supervisors that `signal` is about to ask the command's process group to exit.
-    fn note_request(&mut self, signal: Signal) {
-        self.is_stop_requested = true;
-        self.note_interrupt();
-        let request = ExitRequest { signal, at: Moment::now() };
-        self.target.requests.record(request);
-        self.guard.note_request(request);
+    /// Passes an input to the lifecycles of both supervisors.
+    fn share(&mut self, input: Input) {
+        let now = now();
+        self.target.lifecycle.handle_input(now, input);
+        self.guard.share(now, input);
     }
 
-    /// Makes both supervisors stop the work now.
-    fn stop_now(&mut self) {
-        self.watch.stop_now(now());
-        self.guard.stop();
-    }
-
-    /// Makes both supervisors stop the processes that the command has left. With `hidepid`, only the guard can list
-    /// its children.
-    fn wind_down(&mut self, how: WindDown) {
-        self.watch.wind_down(now(), how);
-        self.guard.wind_down(how);
-    }
-
-    /// Returns whether a signal may have cut short the background work of a successful command.
-    fn is_incomplete(&self) -> bool {
-        self.awaited_since.is_some()
-            && (self.has_stopped_leftovers || self.guard.observed.has_stopped_leftovers)
-    }
-
-    /// Sends a signal of the schedule, which the guard then does not repeat.
-    fn apply(&mut self, act: StopSignal) {
-        if act == StopSignal::Term {
-            self.guard.note_terminated();
+    /// Sends a signal of the schedule in the guard's place.
+    fn enforce(&mut self, now: Instant, act: StopSignal) {
+        if let Some(input) = self.target.lifecycle.announcement(now, act) {
+            self.guard.signalled.extend(self.target.names_reached_by(act));
+            self.share(input);
         }
         self.target.apply(act);
     }
@@ -444,10 +363,9 @@ impl<'a> Work<'a> {
         if signal.is_exit_request()
             && let Ok(name) = Signal::try_from(signal.number())
         {
-            self.note_request(name);
+            self.share(Input::Request(ExitRequest { signal: name, at: Moment::now() }));
         } else if signal == signals::Signal::HUP {
-            self.hangup.record(now());
-            self.guard.note_hangup();
+            self.share(Input::Hangup);
         }
         self.send(signal);
     }
@@ -459,15 +377,15 @@ impl<'a> Work<'a> {
     /// Passes a renewal or the loss of the lock on to both supervisors.
     fn follow_lock(&mut self) {
         self.follow_renewal();
-        if self.held.is_lost() && !mem::replace(&mut self.is_lost, true) {
-            self.stop_now();
+        if self.held.is_lost() && !self.target.lifecycle.schedule.is_lease_ending(now()) {
+            self.share(Input::Stop);
         }
     }
 
     /// Moves the deadlines of both supervisors to the last confirmed lease.
     pub(super) fn follow_renewal(&mut self) {
         let by = self.held.valid_until().saturating_since(self.valid_until);
-        if !by.is_zero() && self.watch.extend(by) {
+        if !by.is_zero() && self.target.lifecycle.schedule.extend(by) {
             self.valid_until = self.valid_until + by;
             self.guard.extend(self.valid_until);
         }
@@ -553,9 +471,9 @@ impl<'a> Work<'a> {
 
     /// Returns whether the command's group has the terminal, and received a SIGINT that `run` did not forward.
     fn has_caller_missed_ctrl_c(&self) -> bool {
-        let was_witnessed =
-            self.guard.observed.requests.iter().any(|request| request.signal == Signal::SIGINT);
-        was_witnessed && self.int.is_none() && self.is_command_in_foreground()
+        self.target.lifecycle.requests.has(Signal::SIGINT)
+            && self.int.is_none()
+            && self.is_command_in_foreground()
     }
 
     fn is_command_in_foreground(&self) -> bool {
@@ -579,61 +497,49 @@ impl<'a> Work<'a> {
     /// Terminates the remaining processes in scope. Waits until they have exited or the lease has expired,
     /// because a killed process can take time to die.
     async fn sweep(&mut self, signals: &mut Signals, lease_stop: &Notify, warn: &impl Fn(&str)) -> Leftovers {
-        // The guard's signal can end a process before `run` wakes up, so read the names ahead of each deadline.
-        let mut upcoming = None;
-        let mut read_names_at = now();
+        let terminal = Terminal::open();
         let mut has_warned = false;
         let mut has_waited = false;
-        let mut announce_at = self.awaited_since.map(|since| since + LINGER);
+        let mut announce_at = Some(now() + LINGER);
         loop {
             let state = self.observe(signals);
-            if state == State::Stopped {
+            if state == GuardState::Stopped {
                 self.guard.resume();
             }
             self.follow_lock();
             // Read the clock first, so that after a pause an exit is seen before the deadline that followed it.
             let now = now();
-            let is_finished = self.target.confirm_finished(self.guard.observed.is_childless);
-            let must_announce = announce_at.take_if(|at| now >= *at).is_some();
-            let is_signal_near = self.watch.next() <= now + NAMES_AHEAD;
-            let current = if is_finished {
-                None
-            } else if is_signal_near || must_announce || now >= read_names_at {
-                // The first check after a signal reads the names for the next one.
-                read_names_at = if is_signal_near { now } else { now + NAMES_INTERVAL };
-                self.target.names_reached_by(self.watch.next_signal())
-            } else {
-                upcoming.take()
-            };
-            let act = self.watch.act(now);
-            if act.is_none() {
-                upcoming = current;
-            } else if let Some(names) = upcoming.take().or(current) {
-                self.stopped.get_or_insert_default().extend(names);
-            }
+            let is_finished = self.target.confirm_finished(self.guard.is_childless);
             if is_finished {
                 // The guard reports before it signals, so this finds a signal that has just ended the processes.
                 self.observe(signals);
-                if has_waited && self.awaited_since.is_some() {
-                    // A service manager signals the background work too, which can exit before `run` reads its signal.
+            }
+            if has_waited && self.state() == State::Waiting {
+                // A service manager or a hangup can end the background work before `run` has read its own signal.
+                if is_finished {
                     yield_now().await;
                     signals.note_pending().await;
-                    self.has_stopped_leftovers |= signals.has_exit_request;
                 }
+                if signals.has_exit_request || terminal.as_ref().is_some_and(Terminal::has_hung_up) {
+                    self.share(Input::Interrupt);
+                }
+            }
+            if is_finished {
                 return Leftovers::None;
             }
             has_waited = true;
-            if must_announce && let Some(names) = &upcoming {
-                warn(&format!("waiting for the processes that the command left running{}", list(names)));
+            if self.state() == State::Waiting && announce_at.take_if(|at| now >= *at).is_some() {
+                let names = list(&self.target.names_reached_by(StopSignal::Term));
+                warn(&format!("waiting for the processes that the command left running{names}"));
             }
-            if let Some(act) = act.filter(|&act| act == StopSignal::Kill || state == State::Dead) {
-                self.has_stopped_leftovers = true;
-                self.apply(act);
+            let act = self.target.lifecycle.poll_signal(now);
+            if let Some(act) = act.filter(|&act| act == StopSignal::Kill || state == GuardState::Dead) {
+                self.enforce(now, act);
             }
-            if self.is_incomplete() {
+            if matches!(self.state(), State::Incomplete(_)) {
                 lease_stop.notify_one();
             }
-            if self.watch.is_kill_overdue(now) {
+            if self.target.lifecycle.schedule.is_kill_overdue(now) {
                 let is_still_running = self.target.has_others_out_of_reach();
                 if is_still_running && !mem::replace(&mut has_warned, true) {
                     warn(
@@ -645,14 +551,13 @@ impl<'a> Work<'a> {
                     return if is_still_running { Leftovers::StillRunning } else { Leftovers::Dying };
                 }
             }
-            match self.next_signal(signals, now).await {
-                // A clean-up can be long, and a second request may cut it short.
-                Some(SignalEvent::Forward(signal)) if self.is_stop_requested => self.forward(signal),
-                // Otherwise the request only shortens the wait.
-                Some(SignalEvent::Forward(signal)) if signal.is_exit_request() => {
-                    self.wind_down(WindDown::Linger);
+            if let Some(SignalEvent::Forward(signal)) = self.next_signal(signals, now).await {
+                match self.state() {
+                    // A clean-up can be long, and a second request may cut it short.
+                    State::Interrupted | State::Terminated => self.forward(signal),
+                    State::Waiting if ends_wait(signal.number()) => self.share(Input::Interrupt),
+                    _ => {}
                 }
-                _ => {}
             }
         }
     }

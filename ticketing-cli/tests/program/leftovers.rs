@@ -9,8 +9,8 @@ use nix::unistd::Pid;
 
 use crate::input::assert_exit;
 use crate::support::{
-    Evidence, Running, Server, Wire, concurrently, eventually, eventually_within, process_state, program,
-    reset_signals,
+    Evidence, Running, Server, Wire, concurrently, eventually, eventually_within, guard_of, pid,
+    process_state, program, reset_signals,
 };
 
 /// Logs the signals that it gets, and exits when the test says so. It forks nothing, which a signal could kill.
@@ -49,8 +49,8 @@ impl Stop {
     }
 
     fn start_without_tool(options: &[&str], script: &str) -> Self {
-        let server = Server::start();
         let evidence = Evidence::new();
+        let server = Server::with(&["--state-dir", &evidence.text("state")]);
         for (name, text) in [("tool", TOOL), ("sentinel", SENTINEL), ("script", SCRIPT)] {
             evidence.write(name, text);
         }
@@ -118,7 +118,7 @@ fn a_forwarded_request_to_exit_is_the_only_signal() {
 #[cfg(not(portable))]
 fn one_supervisor_alone_sends_no_second_sigterm() {
     let mut stop = Stop::start(&[], SCRIPT);
-    let guard = crate::support::guard_of(&stop.run.0);
+    let guard = guard_of(&stop.run.0);
     kill(guard, Signal::SIGKILL).expect("the guard exists");
     stop.run.signal(Signal::SIGTERM);
     stop.wait_for_the_sweep();
@@ -237,7 +237,7 @@ fn one_supervisor_alone_spares_a_clean_up_that_starts_after_sigterm() {
     for kills_guard in [false, true] {
         let stop = Stop::start_without_tool(&["--grace", "60"], SURVIVOR);
         let run = &stop.run.0;
-        let supervisor = if kills_guard { crate::support::guard_of(run) } else { crate::support::pid(run) };
+        let supervisor = if kills_guard { guard_of(run) } else { pid(run) };
         stop.run.signal(Signal::SIGTERM);
         eventually("the script exits", || !stop.is_alive("script"));
         kill(supervisor, Signal::SIGKILL).expect("it exists");
@@ -276,16 +276,15 @@ fn a_script_keeps_the_end_of_its_log() {
 #[test]
 fn the_message_names_the_stopped_processes_after_a_success_or_a_failure() {
     let server = Server::start();
-    let names = if cfg!(portable) { "" } else { " (sleep, tail)" };
+    let names = if cfg!(portable) { "" } else { " (cat, tail)" };
     let run = |options: &[&str], code| {
-        let script = format!("sleep 600 & sleep 601 & tail -f /dev/null & exit {code}");
+        let script = format!("tail -f /dev/null | cat & tail -f /dev/null & exit {code}");
         server.run_to_end(&[options, &["k", "--", "sh", "-c", &script]].concat())
     };
     let output = run(&[], 3);
     assert_exit(&output, 3, &format!("which were stopped{names}; it must wait for its work"));
     assert_exit(&output, 3, "must start outside `ticketing run`");
     let output = run(&["--grace", "5"], 0);
-    assert_exit(&output, 85, &format!("waiting for the processes that the command left running{names}\n"));
     assert_exit(&output, 85, &format!("which were stopped{names}, so its work may be incomplete"));
     assert_exit(&output, 85, "--stop-leftovers");
     for code in [0, 3] {
@@ -302,7 +301,9 @@ impl Stop {
     fn start_waiting(options: &[&str]) -> Self {
         let mut stop = Self::start(options, BACKGROUND);
         let mut lines = BufReader::new(stop.run.0.stderr.as_mut().expect("a pipe")).lines();
-        assert!(lines.any(|line| line.expect("UTF-8").contains("waiting for the processes")));
+        let names = if cfg!(portable) { "" } else { " (sh)" };
+        let expected = format!("waiting for the processes that the command left running{names}");
+        assert!(lines.any(|line| line.expect("UTF-8").ends_with(&expected)));
         stop
     }
 }
@@ -324,13 +325,20 @@ fn background_work_keeps_the_lock_even_if_run_is_killed() {
 #[test]
 fn background_work_ends_with_a_fixed_lease_even_while_run_is_suspended() {
     concurrently([false, true], |is_suspended| {
-        let mut stop = Stop::start_waiting(&["--lease", "12"]);
+        let mut stop = Stop::start_waiting(&["--lease", "12", "--report", "report"]);
         if is_suspended {
             stop.run.stop();
         }
         stop.assert_the_lease_ends_the_tool();
         stop.run.signal(Signal::SIGCONT);
-        assert_eq!(stop.run.code(), Some(85));
+        assert_eq!(stop.run.code(), Some(79));
+        let stderr = stop.run.stderr();
+        assert!(
+            stderr.contains("the lease expired and the command's background work was stopped"),
+            "{stderr}"
+        );
+        assert!(!stderr.contains("--stop-leftovers"), "{stderr}");
+        assert!(stop.evidence.read("report").contains(r#""lease_over":true"#));
     });
 }
 
@@ -346,21 +354,55 @@ fn background_work_that_finishes_while_run_is_suspended_is_complete() {
 }
 
 #[test]
-fn a_request_to_exit_ends_the_wait_for_background_work() {
-    let mut stop = Stop::start_waiting(&["--grace", "120"]);
-    stop.run.signal(Signal::SIGTERM);
-    stop.evidence.line("signals");
-    assert_eq!(stop.finish(), "TERM\nclean\n");
-    assert_eq!(stop.run.code(), Some(85));
+fn a_request_to_exit_to_either_supervisor_ends_the_wait_for_background_work() {
+    let cases = [(false, Signal::SIGTERM), (false, Signal::SIGHUP), (true, Signal::SIGTERM)];
+    concurrently(cases, |(is_for_guard, signal)| {
+        let mut stop = Stop::start_waiting(&["--grace", "120"]);
+        let supervisor = if is_for_guard { guard_of(&stop.run.0) } else { pid(&stop.run.0) };
+        kill(supervisor, signal).expect("it exists");
+        stop.evidence.line("signals");
+        assert_eq!(stop.finish(), "TERM\nclean\n");
+        assert_eq!(stop.run.code(), Some(85));
+        let stderr = stop.run.stderr();
+        assert!(stderr.contains("were stopped") && stderr.contains("after a request to exit"), "{stderr}");
+    });
 }
 
 #[test]
 fn background_work_that_a_service_manager_stops_is_incomplete() {
     let mut stop = Stop::start_waiting(&["--grace", "120"]);
-    let tool = Pid::from_raw(stop.evidence.line("tool.pid").parse().expect("a pid"));
+    // The work is gone before `run` can react, so `run` stops nothing.
+    stop.run.stop();
     stop.run.signal(Signal::SIGTERM);
-    kill(tool, Signal::SIGKILL).expect("the tool is running");
+    assert_eq!(stop.finish(), "clean\n");
+    stop.run.signal(Signal::SIGCONT);
     assert_eq!(stop.run.code(), Some(85));
+    let stderr = stop.run.stderr();
+    assert!(stderr.contains("a request to exit may have reached") && !stderr.contains("stopped"), "{stderr}");
+}
+
+#[test]
+fn the_guard_records_a_failure_if_a_service_manager_stops_the_background_work() {
+    let mut stop = Stop::start_waiting(&["--once", "1", "--grace", "120"]);
+    let guard = guard_of(&stop.run.0);
+    stop.run.signal(Signal::SIGKILL);
+    stop.run.wait();
+    kill(guard, Signal::SIGTERM).expect("the guard exists");
+    stop.finish();
+    let next = stop.server.run_to_end(&["--once", "1", "--wait", "60", "k", "--", "echo", "ran"]);
+    assert_eq!(next.stdout, b"ran\n", "{next:?}");
+}
+
+#[test]
+#[cfg(not(portable))]
+fn the_guard_names_the_processes_that_it_stops_while_run_is_suspended() {
+    let mut stop = Stop::start_waiting(&["--lease", "250", "--grace", "10"]);
+    stop.run.stop();
+    stop.evidence.line("signals");
+    stop.finish();
+    stop.run.signal(Signal::SIGCONT);
+    assert_eq!(stop.run.code(), Some(85));
+    assert!(stop.run.stderr().contains("which were stopped (sh), so"));
 }
 
 #[test]

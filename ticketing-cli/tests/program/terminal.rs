@@ -365,6 +365,29 @@ fn a_process_gets_sigterm_unless_the_terminal_asked_it_to_exit() {
 }
 
 #[test]
+fn a_hangup_makes_background_work_incomplete_unless_it_is_ignored() {
+    // The shell leads the session, and passes no SIGHUP on to `run`.
+    for (trap, code) in [(":", "85"), ("''", "0")] {
+        let server = Server::start();
+        let evidence = Evidence::new();
+        let work = "while printf .; do sleep 0.05; done &";
+        let script = format!(
+            "cd '{}'; trap {trap} HUP; run k -- sh -c '{work}' 2> log; echo $? > code",
+            evidence.text("")
+        );
+        let pty = open_terminal();
+        let mut command = Command::new("setsid");
+        command
+            .args(["--ctty", "sh", "-c", &with_program(&script)])
+            .env("TICKETING_SERVERS", server.address());
+        let _shell = Running(spawn_on(command, pty.slave));
+        assert!(evidence.line("log").contains("waiting for the processes"));
+        drop(pty.master);
+        assert_eq!(evidence.line("code"), code);
+    }
+}
+
+#[test]
 #[ignore = "needs timeout of coreutils"]
 fn an_interrupt_reaches_a_command_under_the_time_limits_of_the_manual() {
     let server = Server::start();

@@ -1,5 +1,6 @@
 //! `run`'s side of the guard.
 
+use std::collections::BTreeSet;
 use std::ffi::OsStr;
 use std::fs::File;
 use std::future::pending;
@@ -7,7 +8,7 @@ use std::io::{self, PipeReader, Write as _};
 use std::os::fd::{AsFd as _, OwnedFd};
 use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::process::CommandExt as _;
-use std::process::{Child, Command, ExitStatus};
+use std::process::{Child, Command};
 use std::time::Duration;
 
 use nix::fcntl::{FcntlArg, OFlag, fcntl};
@@ -19,15 +20,15 @@ use ticketing_program::SECRET_VARIABLES;
 use ticketing_tokio::{Instant, now};
 use tokio::net::unix::pipe::Receiver;
 
-use super::message::{Event, Instruction, Message as _};
+use super::message::Message;
 use crate::clock::to_argument;
 use crate::dispositions::set_mask;
-use crate::run::lease::{Deadlines, WindDown};
+use crate::run::lease::Deadlines;
+use crate::run::lifecycle::{Input, Lifecycle};
 use crate::run::pipe;
-use crate::run::processes::{GUARD_NAME, pid};
+use crate::run::processes::{GUARD_NAME, Name, pid};
 use crate::run::reaper::{self, Change};
 use crate::run::release::{ReleaseRequest, put};
-use crate::run::requests::ExitRequest;
 use crate::system;
 
 /// The first argument that makes the program a guard.
@@ -39,30 +40,10 @@ const END: Duration = Duration::from_secs(1);
 const EXIT_POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(in crate::run) enum State {
+pub(in crate::run) enum GuardState {
     Running,
     Stopped,
     Dead,
-}
-
-/// The guard's reports about the command.
-#[derive(Default, Debug)]
-pub(in crate::run) struct Observed {
-    /// The guard signalled the command before it exited.
-    pub(in crate::run) was_terminated: bool,
-    /// The guard has sent the one SIGTERM, before or after the command exited.
-    pub(in crate::run) has_sent_term: bool,
-    /// The guard has signalled the processes that the command left.
-    pub(in crate::run) has_stopped_leftovers: bool,
-    /// The command exited after a hangup, or an interrupt from the terminal.
-    pub(in crate::run) was_interrupted: bool,
-    /// The terminal's requests to exit.
-    pub(in crate::run) requests: Vec<ExitRequest>,
-    /// The signal that has stopped the command.
-    pub(in crate::run) suspended: Option<Signal>,
-    pub(in crate::run) status: Option<ExitStatus>,
-    /// The command and all its descendants have exited.
-    pub(in crate::run) is_childless: bool,
 }
 
 /// `run`'s handle on its guard.
@@ -75,7 +56,12 @@ pub(in crate::run) struct Guard {
     events: Option<Receiver>,
     /// Shared with the guard. See [`system::kill_on_close`].
     kill_switch: [OwnedFd; 2],
-    pub(in crate::run) observed: Observed,
+    /// The leftover processes that a supervisor has signalled.
+    pub(in crate::run) signalled: BTreeSet<Name>,
+    /// The signal that has stopped the command.
+    pub(in crate::run) suspended: Option<Signal>,
+    /// The command and all its descendants have exited.
+    pub(in crate::run) is_childless: bool,
 }
 
 impl Guard {
@@ -102,7 +88,8 @@ impl Guard {
         let child = system::spawn_self(&mut guard)?;
         // This is only a last resort, so a sandbox that denies it is no reason to fail.
         _ = system::kill_on_close(&kill_switch, pid(&child));
-        Ok(Self { child, instructions, events, kill_switch, observed: Observed::default() })
+        let signalled = BTreeSet::new();
+        Ok(Self { child, instructions, events, kill_switch, signalled, suspended: None, is_childless: false })
     }
 
     /// Tells the guard of the lock, which it will release if `run` dies.
@@ -124,8 +111,8 @@ impl Guard {
         let until = now() + START;
         loop {
             let left = until.saturating_since(now());
-            match Event::read(events) {
-                Ok(Some(Event::Ready(command))) => return Ok(command),
+            match Message::read(events) {
+                Ok(Some(Message::Ready(command))) => return Ok(command),
                 Ok(None) if left.is_zero() => {
                     return Err(io::Error::new(io::ErrorKind::TimedOut, "startup timed out"));
                 }
@@ -137,21 +124,17 @@ impl Guard {
         }
     }
 
-    /// Updates [`observed`](Self::observed). Returns the signals that were sent to the guard.
-    pub(in crate::run) fn read_events(&mut self) -> Vec<i32> {
+    /// Applies the guard's reports. Returns the signals that were sent to the guard.
+    pub(in crate::run) fn read_events(&mut self, lifecycle: &mut Lifecycle) -> Vec<i32> {
         let mut signals = Vec::new();
         while let Some(events) = &self.events {
-            match Event::read(events) {
-                Ok(Some(Event::Terminating)) => self.observed.was_terminated = true,
-                Ok(Some(Event::Terminated)) => self.observed.has_sent_term = true,
-                Ok(Some(Event::StoppingLeftovers)) => self.observed.has_stopped_leftovers = true,
-                Ok(Some(Event::Interrupted)) => self.observed.was_interrupted = true,
-                Ok(Some(Event::Request(request))) => self.observed.requests.push(request),
-                Ok(Some(Event::Suspended(signal))) => self.observed.suspended = signal,
-                Ok(Some(Event::Signalled(signal))) => signals.push(signal),
-                Ok(Some(Event::Exited(status))) => self.observed.status = Some(status),
-                Ok(Some(Event::Childless)) => self.observed.is_childless = true,
-                Ok(Some(Event::Ready(_)) | None) => break,
+            match Message::read(events) {
+                Ok(Some(Message::Input(at, input))) => lifecycle.handle_input(at, input),
+                Ok(Some(Message::Stopping(name))) => _ = self.signalled.insert(name),
+                Ok(Some(Message::Suspended(signal))) => self.suspended = signal,
+                Ok(Some(Message::Signalled(signal))) => signals.push(signal),
+                Ok(Some(Message::Childless)) => self.is_childless = true,
+                Ok(_) => break,
                 Err(_) => self.events = None,
             }
         }
@@ -171,12 +154,12 @@ impl Guard {
         pid(&self.child)
     }
 
-    pub(in crate::run) fn state(&self) -> State {
+    pub(in crate::run) fn state(&self) -> GuardState {
         let options = WaitIdOptions::EXITED | WaitIdOptions::STOPPED | WaitIdOptions::NOWAIT;
         match reaper::change(self.pid(), options) {
-            Ok(None | Some(Change::Continued)) => State::Running,
-            Ok(Some(Change::Stopped(_))) => State::Stopped,
-            _ => State::Dead,
+            Ok(None | Some(Change::Continued)) => GuardState::Running,
+            Ok(Some(Change::Stopped(_))) => GuardState::Stopped,
+            _ => GuardState::Dead,
         }
     }
 
@@ -187,47 +170,22 @@ impl Guard {
 
     /// Reports a confirmed renewal. If the write fails, the guard keeps its earlier deadline, which is safe.
     pub(in crate::run) fn extend(&self, valid_until: Instant) {
-        drop(Instruction::Extend(valid_until).write(&self.instructions));
+        drop(Message::Extend(valid_until).write(&self.instructions));
     }
 
-    /// Makes the guard stop the work now. If the guard is gone, `run` sends the signals itself.
-    pub(in crate::run) fn stop(&self) {
-        drop(Instruction::Stop.write(&self.instructions));
-    }
-
-    /// Makes the guard stop the processes that the command has left.
-    pub(in crate::run) fn wind_down(&self, how: WindDown) {
-        drop(Instruction::WindDown(how).write(&self.instructions));
-    }
-
-    /// Reports that `run` is about to forward a request to exit.
-    pub(in crate::run) fn note_request(&self, request: ExitRequest) {
-        drop(Instruction::Request(request).write(&self.instructions));
-    }
-
-    /// Reports that `run` is about to send the one SIGTERM.
-    pub(in crate::run) fn note_terminated(&self) {
-        drop(Instruction::Terminated.write(&self.instructions));
+    /// Passes an input on to the guard's lifecycle. If the guard is gone, `run` sends the signals itself.
+    pub(in crate::run) fn share(&self, at: Instant, input: Input) {
+        drop(Message::Input(at, input).write(&self.instructions));
     }
 
     /// Reports that the command is a job that is due, whose result the guard will record if `run` dies.
     pub(in crate::run) fn note_job(&self, number: u64) {
-        drop(Instruction::Job(number).write(&self.instructions));
+        drop(Message::Job(number).write(&self.instructions));
     }
 
     /// Reports that the job has succeeded, with the due time to record.
     pub(in crate::run) fn note_success(&self, due: u64) {
-        drop(Instruction::Succeeded(due).write(&self.instructions));
-    }
-
-    /// Reports that `run` is about to ask the command to exit.
-    pub(in crate::run) fn note_interrupt(&self) {
-        drop(Instruction::Interrupted.write(&self.instructions));
-    }
-
-    /// Reports that `run` is about to forward SIGHUP.
-    pub(in crate::run) fn note_hangup(&self) {
-        drop(Instruction::Hangup.write(&self.instructions));
+        drop(Message::Succeeded(due).write(&self.instructions));
     }
 
     /// Tells the guard to exit, and reaps it.
@@ -237,7 +195,7 @@ impl Guard {
             _ = fcntl(end, FcntlArg::F_SETFL(OFlag::empty()));
         }
         let until = now() + END;
-        let is_told = Instruction::Exit.write(&self.instructions).is_ok();
+        let is_told = Message::Exit.write(&self.instructions).is_ok();
         // A guard that knows of no lock exits at end of file.
         drop(self.instructions);
         while matches!(self.child.try_wait(), Ok(None)) && is_told && now() < until {

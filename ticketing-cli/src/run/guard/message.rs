@@ -14,170 +14,166 @@ use nix::sys::signal::Signal;
 use nix::unistd::{Pid, read};
 use ticketing_tokio::Instant;
 
-use crate::run::lease::WindDown;
-use crate::run::processes::Moment;
+use crate::run::lease::StopSignal;
+use crate::run::lifecycle::{Cause, Input, LeftoverRule};
+use crate::run::processes::{Moment, Name};
 use crate::run::requests::ExitRequest;
 
 /// The signals that request an exit have numbers below this one.
-const SIGNAL_LIMIT: i64 = 16;
+const SIGNAL_LIMIT: u64 = 16;
 
-/// A message from `run` to the guard.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Instruction {
+pub(super) enum Message {
+    /// An input of the sender's lifecycle.
+    Input(Instant, Input),
+
+    // From `run` to the guard:
     /// A renewal was confirmed, and the lease now lasts until this instant.
     Extend(Instant),
-    /// The lock is lost, or `run` cannot wait for the command.
-    Stop,
-    /// The command has exited.
-    WindDown(WindDown),
-    /// `run` is about to forward this request.
-    Request(ExitRequest),
-    /// `run` is about to send the one SIGTERM in the guard's place.
-    Terminated,
     /// The command is the run of a job that is due, with this number.
     Job(u64),
     /// The job has succeeded, and its record stores this due time.
     Succeeded(u64),
-    /// `run` is about to ask the command to exit, so it may leave no daemons whatever its exit code.
-    Interrupted,
-    /// `run` is about to forward SIGHUP.
-    Hangup,
     /// Nothing is left to do.
     Exit,
-}
 
-/// A message from the guard to `run`.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Event {
+    // From the guard to `run`:
     /// This process is waiting to become the command.
     Ready(Pid),
-    /// The guard is about to signal the command, which is still alive.
-    Terminating,
-    /// The guard is about to signal the processes that the command has left.
-    StoppingLeftovers,
-    /// The guard is about to send the one SIGTERM.
-    Terminated,
+    /// The guard is about to signal a leftover process with this name.
+    Stopping(Name),
     /// The command was stopped by this signal, or has resumed.
     Suspended(Option<Signal>),
     /// The guard received this signal.
     Signalled(i32),
-    /// The exit that is reported next follows a hangup, or an interrupt from the terminal.
-    Interrupted,
-    /// The command's process group has received this request from the terminal.
-    Request(ExitRequest),
-    Exited(ExitStatus),
     /// The command and all its descendants have exited.
     Childless,
 }
 
-pub(super) trait Message: Copy {
-    /// Returns a tag and a value.
-    fn encode(self) -> (u8, i64);
-    fn decode(tag: u8, value: i64) -> Option<Self>;
-
-    fn write(self, mut pipe: &File) -> io::Result<()> {
+impl Message {
+    pub(super) fn write(self, mut pipe: &File) -> io::Result<()> {
         let (tag, value) = self.encode();
         pipe.write_all(&[&[tag][..], &value.to_ne_bytes()].concat())
     }
 
     /// Returns `None` if no message is waiting. Fails once the other process has exited.
-    fn read(pipe: impl AsFd) -> io::Result<Option<Self>> {
-        let mut bytes = [0; 1 + size_of::<i64>()];
+    pub(super) fn read(pipe: impl AsFd) -> io::Result<Option<Self>> {
+        let mut bytes = [0; 1 + size_of::<u128>()];
         match read(pipe, &mut bytes) {
             Err(Errno::EAGAIN) => return Ok(None),
             result if result? < bytes.len() => return Err(io::ErrorKind::UnexpectedEof.into()),
             _ => {}
         }
         let [tag, value @ ..] = bytes;
-        Self::decode(tag, i64::from_ne_bytes(value)).map(Some).ok_or(io::ErrorKind::InvalidData.into())
+        Self::decode(tag, u128::from_ne_bytes(value)).map(Some).ok_or(io::ErrorKind::InvalidData.into())
     }
-}
 
-impl Message for Instruction {
-    fn encode(self) -> (u8, i64) {
+    /// Returns a tag and a value.
+    fn encode(self) -> (u8, u128) {
         match self {
-            Self::Extend(until) => (0, encode_duration(until.since_origin())),
-            Self::Stop => (1, 0),
-            Self::Interrupted => (2, 0),
+            Self::Extend(until) => (0, until.since_origin().as_nanos()),
+            Self::Job(number) => (1, number.into()),
+            Self::Succeeded(due) => (2, due.into()),
             Self::Exit => (3, 0),
-            Self::Hangup => (4, 0),
-            Self::WindDown(WindDown::Linger) => (5, 0),
-            Self::WindDown(WindDown::CleanUp(time)) => (6, encode_duration(time)),
-            Self::Request(request) => (7, encode_request(request)),
-            Self::Terminated => (8, 0),
-            Self::Job(number) => (9, number.cast_signed()),
-            Self::Succeeded(due) => (10, due.cast_signed()),
-            Self::WindDown(WindDown::Finish(time)) => (11, encode_duration(time)),
+            Self::Ready(command) => (4, command.as_raw() as u128),
+            Self::Stopping(name) => (5, u128::from_ne_bytes(name.0)),
+            Self::Suspended(signal) => (6, signal.map_or(0, |signal| signal as u128)),
+            Self::Signalled(signal) => (7, signal as u128),
+            Self::Childless => (8, 0),
+            Self::Input(at, input) => encode_input(at, input),
         }
     }
 
-    fn decode(tag: u8, value: i64) -> Option<Self> {
+    fn decode(tag: u8, value: u128) -> Option<Self> {
         Some(match tag {
-            0 => Self::Extend(Instant::from_origin(decode_duration(value)?)),
-            1 => Self::Stop,
-            2 => Self::Interrupted,
+            0 => Self::Extend(decode_instant(value)),
+            1 => Self::Job(value as u64),
+            2 => Self::Succeeded(value as u64),
             3 => Self::Exit,
-            4 => Self::Hangup,
-            5 => Self::WindDown(WindDown::Linger),
-            6 => Self::WindDown(WindDown::CleanUp(decode_duration(value)?)),
-            7 => Self::Request(decode_request(value)?),
-            8 => Self::Terminated,
-            9 => Self::Job(value.cast_unsigned()),
-            10 => Self::Succeeded(value.cast_unsigned()),
-            11 => Self::WindDown(WindDown::Finish(decode_duration(value)?)),
-            _ => return None,
+            4 => Self::Ready(Pid::from_raw(value as i32)),
+            5 => Self::Stopping(Name(value.to_ne_bytes())),
+            6 => Self::Suspended(Signal::try_from(value as i32).ok()),
+            7 => Self::Signalled(value as i32),
+            8 => Self::Childless,
+            _ => Self::Input(decode_instant(value >> u64::BITS), decode_input(tag, value as u64)?),
         })
     }
 }
 
-impl Message for Event {
-    fn encode(self) -> (u8, i64) {
-        let (tag, value) = match self {
-            Self::Ready(command) => (0, command.as_raw()),
-            Self::Terminating => (1, 0),
-            Self::Suspended(signal) => (2, signal.map_or(0, |signal| signal as i32)),
-            Self::Signalled(signal) => (3, signal),
-            Self::Exited(status) => (4, status.into_raw()),
-            Self::Childless => (5, 0),
-            Self::Interrupted => (6, 0),
-            Self::Terminated => (7, 0),
-            Self::Request(request) => return (8, encode_request(request)),
-            Self::StoppingLeftovers => (9, 0),
-        };
-        (tag, value.into())
+/// Returns a tag, and a value whose upper half is the time.
+fn encode_input(at: Instant, input: Input) -> (u8, u128) {
+    let (tag, value) = match input {
+        Input::Request(request) => (10, request.at.0 * SIGNAL_LIMIT + request.signal as u64),
+        Input::Interrupt => (11, 0),
+        Input::Hangup => (12, 0),
+        Input::Stop => (13, 0),
+        Input::RunKilled => (14, 0),
+        Input::Exited(status) => (15, status.into_raw() as u64),
+        Input::WindDown(rule) => (16 + u8::from(rule.is_work), rule.time.as_nanos() as u64),
+        Input::SignalCommand(signal) => (18, signal as u64),
+        Input::SignalLeftovers(signal, Cause::Timeout) => (19, signal as u64),
+        Input::SignalLeftovers(signal, Cause::Lease) => (20, signal as u64),
+        Input::SignalLeftovers(signal, Cause::Request) => (21, signal as u64),
+    };
+    (tag, (at.since_origin().as_nanos() << u64::BITS) | u128::from(value))
+}
+
+fn decode_input(tag: u8, value: u64) -> Option<Input> {
+    let signal = if value == StopSignal::Term as u64 { StopSignal::Term } else { StopSignal::Kill };
+    Some(match tag {
+        10 => {
+            let signal = Signal::try_from((value % SIGNAL_LIMIT) as i32).ok()?;
+            Input::Request(ExitRequest { signal, at: Moment(value / SIGNAL_LIMIT) })
+        }
+        11 => Input::Interrupt,
+        12 => Input::Hangup,
+        13 => Input::Stop,
+        14 => Input::RunKilled,
+        15 => Input::Exited(ExitStatus::from_raw(value as i32)),
+        16 | 17 => Input::WindDown(LeftoverRule { time: Duration::from_nanos(value), is_work: tag == 17 }),
+        18 => Input::SignalCommand(signal),
+        19 => Input::SignalLeftovers(signal, Cause::Timeout),
+        20 => Input::SignalLeftovers(signal, Cause::Lease),
+        21 => Input::SignalLeftovers(signal, Cause::Request),
+        _ => return None,
+    })
+}
+
+fn decode_instant(nanos: u128) -> Instant {
+    Instant::from_origin(Duration::from_nanos(nanos as u64))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn assert_round_trip(message: Message) {
+        let (tag, value) = message.encode();
+        assert_eq!(Message::decode(tag, value), Some(message));
     }
 
-    fn decode(tag: u8, value: i64) -> Option<Self> {
-        let number = i32::try_from(value).ok();
-        Some(match tag {
-            0 => Self::Ready(Pid::from_raw(number?)),
-            1 => Self::Terminating,
-            2 => Self::Suspended(Signal::try_from(number?).ok()),
-            3 => Self::Signalled(number?),
-            4 => Self::Exited(ExitStatus::from_raw(number?)),
-            5 => Self::Childless,
-            6 => Self::Interrupted,
-            7 => Self::Terminated,
-            8 => Self::Request(decode_request(value)?),
-            9 => Self::StoppingLeftovers,
-            _ => return None,
-        })
+    #[test]
+    fn inputs_and_names_round_trip() {
+        let at = Instant::from_origin(Duration::new(400_000_000, 1));
+        let time = Duration::from_millis(249_500);
+        let mut inputs = vec![
+            Input::Request(ExitRequest { signal: Signal::SIGTERM, at: Moment(1 << 58) }),
+            Input::Interrupt,
+            Input::Hangup,
+            Input::Stop,
+            Input::RunKilled,
+            Input::Exited(ExitStatus::from_raw(255 << 8)),
+            Input::WindDown(LeftoverRule { time, is_work: false }),
+            Input::WindDown(LeftoverRule { time, is_work: true }),
+        ];
+        for signal in [StopSignal::Term, StopSignal::Kill] {
+            inputs.push(Input::SignalCommand(signal));
+            let causes = [Cause::Timeout, Cause::Lease, Cause::Request];
+            inputs.extend(causes.map(|cause| Input::SignalLeftovers(signal, cause)));
+        }
+        for input in inputs {
+            assert_round_trip(Message::Input(at, input));
+        }
+        assert_round_trip(Message::Stopping(Name::new(b"fifteen bytes \xff")));
     }
-}
-
-fn encode_duration(time: Duration) -> i64 {
-    i64::try_from(time.as_nanos()).unwrap_or_default()
-}
-
-fn decode_duration(value: i64) -> Option<Duration> {
-    value.try_into().ok().map(Duration::from_nanos)
-}
-
-const fn encode_request(request: ExitRequest) -> i64 {
-    request.at.0.cast_signed() * SIGNAL_LIMIT + request.signal as i64
-}
-
-fn decode_request(value: i64) -> Option<ExitRequest> {
-    let signal = Signal::try_from((value % SIGNAL_LIMIT) as i32).ok()?;
-    Some(ExitRequest { signal, at: Moment((value / SIGNAL_LIMIT).cast_unsigned()) })
 }

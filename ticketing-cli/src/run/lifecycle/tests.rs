@@ -1,0 +1,149 @@
+use std::os::unix::process::ExitStatusExt as _;
+
+use nix::sys::signal::Signal;
+
+use super::Cause::{Lease, Request, Timeout};
+use super::Input::{Hangup, Interrupt, RunKilled, SignalCommand, SignalLeftovers, Stop};
+use super::State::{Complete, Exited, Failed, Incomplete, Interrupted, Running, Terminated, Waiting};
+use super::StopSignal::{Kill, Term};
+use super::{Deadlines, Duration, ExitRequest, ExitStatus, Input, Instant, LeftoverRule, Lifecycle};
+use crate::run::processes::Moment;
+
+const TIME: Duration = Duration::from_secs(30);
+const WORK: Input = Input::WindDown(LeftoverRule { time: TIME, is_work: true });
+const HELPERS: Input = Input::WindDown(LeftoverRule { time: TIME, is_work: false });
+const SIGTERM: Input = Input::Request(ExitRequest { signal: Signal::SIGTERM, at: Moment(0) });
+
+fn exit(code: i32) -> Input {
+    Input::Exited(ExitStatus::from_raw(code << 8))
+}
+
+fn at(seconds: u64) -> Instant {
+    Instant::from_origin(Duration::from_secs(seconds))
+}
+
+/// Returns the lifecycle after `inputs` at time 0, with a lease that calls for SIGTERM at `term_at`.
+fn after(term_at: u64, grace: u64, inputs: &[Input]) -> Lifecycle {
+    let lease =
+        Deadlines { term_at: at(term_at), kill_at: at(term_at + grace), grace: Duration::from_secs(grace) };
+    let mut lifecycle = Lifecycle::new(lease);
+    for &input in inputs {
+        lifecycle.handle_input(at(0), input);
+    }
+    lifecycle
+}
+
+/// Acts as the supervisor of processes that never exit. Returns the times of the first SIGTERM and SIGKILL.
+fn signal_times(lifecycle: &mut Lifecycle) -> Vec<u64> {
+    let mut times = Vec::new();
+    for now in 0..200 {
+        let signal = lifecycle.poll_signal(at(now));
+        if let Some(input) = signal.and_then(|signal| lifecycle.announcement(at(now), signal)) {
+            lifecycle.handle_input(at(now), input);
+            times.push(now);
+        }
+    }
+    times
+}
+
+#[test]
+fn the_inputs_decide_the_result_of_processes_that_exit_by_themselves() {
+    let table: &[(&[Input], _)] = &[
+        (&[], Running),
+        (&[Hangup], Running),
+        (&[exit(0)], Exited),
+        (&[exit(0), WORK], Waiting),
+        (&[exit(0), HELPERS], Complete),
+        (&[exit(3), WORK], Failed),
+        (&[exit(3), WORK, Interrupt], Failed),
+        (&[SIGTERM, exit(0), WORK], Interrupted),
+        (&[SIGTERM, exit(0), HELPERS], Interrupted),
+        (&[exit(0), Interrupt, WORK], Interrupted),
+        (&[exit(0), WORK, Interrupt], Incomplete(Request)),
+        (&[exit(0), WORK, RunKilled], Waiting),
+        (&[exit(0), WORK, RunKilled, Interrupt], Incomplete(Request)),
+        (&[exit(0), HELPERS, Interrupt], Complete),
+        // Only a signal shows that the work was cut short.
+        (&[Stop, exit(0), WORK], Waiting),
+        (&[exit(0), WORK, Stop], Waiting),
+    ];
+    for &(inputs, state) in table {
+        assert_eq!(after(100, 3, inputs).state(), state, "{inputs:?}");
+    }
+}
+
+#[test]
+fn the_inputs_and_the_lease_decide_when_and_why_processes_are_stopped() {
+    let table: &[(_, _, &[Input], &[u64], _)] = &[
+        (100, 3, &[], &[100, 103], Terminated),
+        (100, 3, &[SIGTERM], &[100, 103], Terminated),
+        (100, 3, &[Stop], &[0, 3], Terminated),
+        (100, 3, &[RunKilled], &[0, 3], Terminated),
+        (100, 3, &[exit(3), WORK], &[2, 5], Failed),
+        (1, 3, &[exit(3), WORK], &[1, 4], Failed),
+        (100, 3, &[SIGTERM, exit(0), WORK], &[2, 30], Interrupted),
+        (10, 3, &[SIGTERM, exit(0), WORK], &[2, 13], Interrupted),
+        (100, 3, &[SIGTERM, exit(0), WORK, RunKilled], &[0, 3], Interrupted),
+        (100, 3, &[exit(0), WORK], &[30, 33], Incomplete(Timeout)),
+        (100, 0, &[exit(0), WORK], &[30], Incomplete(Timeout)),
+        (31, 3, &[exit(0), WORK], &[30, 33], Incomplete(Timeout)),
+        (29, 3, &[exit(0), WORK], &[29, 32], Incomplete(Lease)),
+        (29, 0, &[exit(0), WORK], &[29], Incomplete(Lease)),
+        (100, 3, &[exit(0), WORK, Stop], &[0, 3], Incomplete(Lease)),
+        (100, 3, &[exit(0), WORK, RunKilled], &[30, 33], Incomplete(Timeout)),
+        (20, 3, &[exit(0), WORK, RunKilled], &[20, 23], Incomplete(Lease)),
+        (100, 3, &[exit(0), WORK, Interrupt], &[2, 5], Incomplete(Request)),
+        (1, 3, &[exit(0), WORK, Interrupt], &[1, 4], Incomplete(Request)),
+        (100, 3, &[exit(0), HELPERS], &[2, 5], Complete),
+        (1, 3, &[exit(0), HELPERS], &[1, 4], Complete),
+        (100, 3, &[exit(0), HELPERS, RunKilled], &[2, 5], Complete),
+        // `run` is suspended or killed before it has seen the exit.
+        (100, 3, &[exit(0)], &[100, 103], Incomplete(Lease)),
+        (100, 3, &[exit(0), RunKilled], &[0, 3], Incomplete(Lease)),
+    ];
+    for &(term_at, grace, inputs, times, state) in table {
+        let mut lifecycle = after(term_at, grace, inputs);
+        assert_eq!(signal_times(&mut lifecycle), times, "{term_at} {grace} {inputs:?}");
+        assert_eq!(lifecycle.state(), state, "{term_at} {grace} {inputs:?}");
+    }
+}
+
+#[test]
+fn the_supervisors_agree_if_their_inputs_cross() {
+    let expiry = SignalLeftovers(Term, Lease);
+    // The inputs that both have, those of `run`, and those of the guard.
+    let table: &[(&[Input], &[Input], &[Input], _)] = &[
+        (&[], &[SIGTERM], &[exit(0)], Interrupted),
+        (&[], &[SIGTERM], &[exit(3)], Interrupted),
+        (&[], &[Hangup], &[exit(0)], Interrupted),
+        (&[], &[SIGTERM], &[exit(0), expiry], Interrupted),
+        (&[], &[SIGTERM], &[SignalCommand(Term), exit(0)], Terminated),
+        (&[], &[SignalCommand(Kill)], &[exit(0)], Terminated),
+        (&[exit(0)], &[WORK], &[expiry], Incomplete(Lease)),
+        (&[exit(0)], &[HELPERS], &[expiry], Complete),
+        (&[exit(0), WORK], &[Interrupt], &[Interrupt], Incomplete(Request)),
+    ];
+    for &(both, run, guard, state) in table {
+        for inputs in [[both, run, guard].concat(), [both, guard, run].concat()] {
+            assert_eq!(after(100, 3, &inputs).state(), state, "{inputs:?}");
+        }
+    }
+}
+
+#[test]
+fn a_sighup_that_the_command_outlives_by_30_s_was_a_reload() {
+    for (exit_at, state) in [(29, Interrupted), (30, Exited)] {
+        let mut lifecycle = after(100, 3, &[Hangup]);
+        lifecycle.handle_input(at(exit_at), exit(0));
+        assert_eq!(lifecycle.state(), state);
+    }
+}
+
+#[test]
+fn a_signal_of_the_other_supervisor_is_repeated_only_if_it_is_sigkill() {
+    let mut lifecycle = after(10, 3, &[SignalCommand(Term)]);
+    assert_eq!(lifecycle.poll_signal(at(10)), None);
+    lifecycle.handle_input(at(13), SignalCommand(Kill));
+    assert_eq!(lifecycle.poll_signal(at(13)), Some(Kill));
+    assert_eq!(lifecycle.announcement(at(13), Kill), None);
+}
