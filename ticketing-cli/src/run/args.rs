@@ -8,13 +8,15 @@ use std::time::Duration;
 use clap::Args;
 use clap::builder::ArgPredicate::IsPresent;
 use ticketing_program::Escaped;
+use ticketing_proto::client::max_grace;
+use ticketing_proto::limits::MAX_LEASE;
 
 use super::job::OnceArgs;
 use super::mistakes::{self, FORM};
 use super::search::find;
 use crate::exit::Failure;
 use crate::lock::args::LockArgs;
-use crate::lock::plan::{Plan, suggest};
+use crate::lock::plan::{self, Plan, suggest};
 use crate::options::flags::ClientArgs;
 use crate::options::value_parsers::seconds;
 
@@ -70,7 +72,7 @@ pub(crate) struct RunArgs {
     /// Send SIGTERM this long before the lease expires
     ///
     /// Defaults to a tenth of the lease or of --max-hold, and at most 5. If given, it also replaces the 30 s
-    /// that the command's background work may take to finish.
+    /// that the command's background work may take to finish. With renewal, it is at most 125.
     #[arg(long, value_name = "SECS", value_parser = seconds, help_heading = "Lock")]
     pub(crate) grace: Option<Duration>,
 
@@ -171,10 +173,18 @@ impl RunArgs {
             None => Plan::renewed_to_fit(wait, budget, grace, max_hold),
         };
         let renewed = renewed.and_then(|plan| plan.held_at_least(hold_at_least));
-        let plans = if self.renew || max_hold.is_some() || self.once.flag().is_some() {
-            renewed.map(|plan| (plan, None))
-        } else if lease.is_some() || self.lock.base_protocol || (renewed.is_err() && fixed.is_ok()) {
+        let must_renew = self.renew || max_hold.is_some() || self.once.flag().is_some();
+        let plans = if !must_renew && (lease.is_some() || self.lock.base_protocol) {
             fixed.map(|plan| (plan, None))
+        } else if let Some(grace) = grace.filter(|&grace| grace > max_grace(MAX_LEASE)) {
+            Err(format!(
+                "--grace is {}; with renewal it can be at most half of the longest lease, or {}; lower it, and make the \
+                 command wait for background work that takes longer",
+                plan::seconds(grace),
+                plan::seconds(max_grace(MAX_LEASE))
+            ))
+        } else if must_renew {
+            renewed.map(|plan| (plan, None))
         } else {
             renewed.map(|plan| (plan, fixed.ok()))
         };

@@ -222,8 +222,6 @@ impl Run<'_> {
             ("the lease could not be renewed in time", "")
         } else if held.fallback.is_some() || self.args.lock.base_protocol {
             ("the lease expired", "; the base protocol cannot renew it")
-        } else if self.args.lock.lease.is_none() {
-            ("the lease expired", "; lower --grace to let it be renewed")
         } else {
             ("the lease expired", "; use --renew for longer jobs")
         };

@@ -177,6 +177,10 @@ impl Supervisor {
             }
             self.read_signals();
             self.reap();
+            if self.target.has_own_group_ended() {
+                self.share(Input::OwnGroup(false));
+            }
+            self.target.kill_idle();
             let act = self.target.lifecycle.poll_signal(now);
             if !self.is_finished && self.target.lifecycle.schedule.is_stopping() {
                 let is_finished = self.target.confirm_finished(self.is_childless);
@@ -289,6 +293,7 @@ impl Supervisor {
             self.share(Input::Request(request));
         }
         self.terminal = Terminal::open();
+        self.share(Input::OwnGroup(reaper::leads_work_group(self.target.command())));
         self.share(Input::Exited(status));
     }
 

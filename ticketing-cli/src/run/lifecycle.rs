@@ -72,6 +72,8 @@ pub(super) enum Input {
     /// The lock is lost, or `run` cannot wait for the command.
     Stop,
     RunKilled,
+    /// Whether the exiting command leads a process group whose members are its work, and later that none is left.
+    OwnGroup(bool),
     Exited(ExitStatus),
     /// `run` has seen the command exit, and has passed on the requests that came before.
     WindDown(LeftoverRule),
@@ -86,6 +88,7 @@ pub(super) struct Lifecycle {
     state: State,
     /// The command's status, once it has exited.
     status: Option<ExitStatus>,
+    has_own_group: bool,
     hangup: Hangup,
     /// The strongest signal that either supervisor has sent.
     sent: Option<StopSignal>,
@@ -98,6 +101,7 @@ impl Lifecycle {
         Self {
             state: State::Running,
             status: None,
+            has_own_group: false,
             hangup: Hangup::default(),
             sent: None,
             requests: ExitRequests::default(),
@@ -113,10 +117,15 @@ impl Lifecycle {
         self.status
     }
 
+    pub(super) const fn has_own_group(&self) -> bool {
+        self.has_own_group
+    }
+
     pub(super) fn handle_input(&mut self, now: Instant, input: Input) {
         match input {
             Input::Request(request) => self.requests.record(request),
             Input::Hangup => self.hangup.record(now),
+            Input::OwnGroup(exists) => self.has_own_group = exists,
             Input::Exited(status) => {
                 self.status = Some(status);
                 self.requests.note_command_exit();

@@ -7,11 +7,14 @@ use std::fs;
 use std::path::Path;
 use std::process::Child;
 
-use nix::unistd::{Pid, getpid};
+use nix::errno::Errno;
+use nix::libc::SIGTSTP;
+use nix::unistd::{Pid, getpgid, getpid};
 use rustix::process::{Signal, kill_process};
 use ticketing_program::Escaped;
 use ticketing_tokio::now;
 
+use crate::dispositions::was_ignored;
 use crate::system::{Handle, TRACKS_DESCENDANTS};
 
 /// The kernel's flag in `/proc/PID/stat` for a process that has begun to exit.
@@ -84,6 +87,7 @@ pub(super) struct Process {
     pub(super) pid: Pid,
     pub(super) parent: Pid,
     pub(super) group: Pid,
+    session: Pid,
     /// False for a zombie.
     pub(super) is_alive: bool,
     /// The process has begun to exit, and adopts no more orphans.
@@ -103,13 +107,15 @@ impl Process {
         let name_end = stat.iter().rposition(|&byte| byte == b')')?;
         let fields = str::from_utf8(&stat[name_end + 1..]).ok()?;
         let fields: Vec<&str> = fields.split_ascii_whitespace().collect();
-        let &[state, parent, group, _, _, _, flags, .., threads, _, start_time] = fields.get(..20)? else {
+        let &[state, parent, group, session, _, _, flags, .., threads, _, start_time] = fields.get(..20)?
+        else {
             return None;
         };
         Some(Self {
             pid,
             parent: Pid::from_raw(parent.parse().ok()?),
             group: Pid::from_raw(group.parse().ok()?),
+            session: Pid::from_raw(session.parse().ok()?),
             // A process whose main thread has exited looks like a zombie while its other threads run.
             is_alive: !matches!((state, threads), ("Z" | "X", "0" | "1")),
             is_exiting: flags.parse::<u32>().ok()? & PF_EXITING != 0,
@@ -121,6 +127,25 @@ impl Process {
 
     pub(super) fn started(&self) -> Moment {
         Moment::new(self.start_time, self.pid.as_raw().cast_unsigned())
+    }
+
+    pub(super) fn is_named(&self, name: &CStr) -> bool {
+        self.name == Name::new(name.to_bytes())
+    }
+
+    /// Returns whether this is the daemon of git's `credential.helper=cache`, which stays in its caller's process group.
+    pub(super) fn is_credential_cache(&self) -> bool {
+        let arguments = || fs::read(format!("/proc/{}/cmdline", self.pid)).unwrap_or_default();
+        // Before version 2.29, the daemon was a program of its own.
+        let is_daemon = |word: &[u8]| word.ends_with(b"credential-cache--daemon");
+        self.name.0.starts_with(b"git") && arguments().split(|&byte| byte == 0).take(2).any(is_daemon)
+    }
+
+    /// Returns whether the process leads a group for its work, as `timeout` does, and is neither a daemon nor an
+    /// interactive shell. Such a shell ignores SIGTSTP, and most also return to their first group as they exit.
+    pub(super) fn leads_work_group(&self) -> bool {
+        let is_shell = self.ignored & mask(SIGTSTP) != 0 && !was_ignored(SIGTSTP);
+        self.group == self.pid && self.session != self.pid && !is_shell
     }
 
     /// Returns whether the pid still belongs to this process.
@@ -160,7 +185,7 @@ impl ProcessTable {
 
     fn scan() -> Self {
         let mut children: HashMap<Pid, Vec<Pid>> = HashMap::new();
-        for process in all_processes() {
+        for process in all_pids().filter_map(Process::read) {
             children.entry(process.parent).or_default().push(process.pid);
         }
         Self { scanned: Some(children) }
@@ -179,15 +204,21 @@ impl ProcessTable {
         children
     }
 
-    /// Returns the members of a process group, including zombies.
-    pub(super) fn members(&self, group: Pid) -> Vec<Process> {
-        all_processes().filter(|process| process.group == group).collect()
+    /// Returns the members of a process group, including zombies. `None` stands for a listed process that has vanished,
+    /// which may have been a member, and may have started another.
+    pub(super) fn members(&self, group: Pid) -> Vec<Option<Process>> {
+        // `getpgid` is much faster than reading `/proc`, which leaves the host's other processes little time to vanish.
+        let may_be_member = |&pid: &Pid| match getpgid(Some(pid)) {
+            Ok(its_group) => its_group == group,
+            Err(error) => error == Errno::ESRCH,
+        };
+        all_pids().filter(may_be_member).map(Process::read).collect()
     }
 }
 
-fn all_processes() -> impl Iterator<Item = Process> {
+fn all_pids() -> impl Iterator<Item = Pid> {
     let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
-    entries.filter_map(|entry| Process::read(Pid::from_raw(entry.file_name().to_str()?.parse().ok()?)))
+    entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok()).map(Pid::from_raw)
 }
 
 /// Returns process names in parentheses after a space, if there are any.

@@ -14,7 +14,7 @@ use nix::unistd::{Pid, getpgid, getpgrp, getpid};
 use rustix::process::{WaitId, WaitIdOptions, WaitOptions, waitid, waitpid};
 use tokio::signal::unix::{SignalKind, signal};
 
-use super::processes::ProcessTable;
+use super::processes::{Process, ProcessTable};
 
 /// A change in a child's state.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -56,6 +56,11 @@ pub(super) fn peek() -> nix::Result<Option<(Pid, ExitStatus)>> {
     Ok((pid != 0).then(|| (Pid::from_raw(pid), ExitStatus::from_raw(status))))
 }
 
+/// Returns [`Process::leads_work_group`] for a child, which must not have been reaped.
+pub(super) fn leads_work_group(child: Pid) -> bool {
+    ProcessTable::open().is_some() && Process::read(child).is_some_and(|child| child.leads_work_group())
+}
+
 /// Reaps a child if it has exited.
 pub(super) fn reap(child: Pid) -> Option<ExitStatus> {
     let child = rustix::process::Pid::from_raw(child.as_raw())?;
@@ -68,12 +73,13 @@ pub(super) fn reap(child: Pid) -> Option<ExitStatus> {
 pub(super) struct Reaper {
     guard: Pid,
     command: Cell<Option<Pid>>,
-    status: Cell<Option<ExitStatus>>,
+    /// The command's status, and whether it [led a group](leads_work_group).
+    exit: Cell<Option<(ExitStatus, bool)>>,
 }
 
 impl Reaper {
     pub(super) const fn new(guard: Pid) -> Self {
-        Self { guard, command: Cell::new(None), status: Cell::new(None) }
+        Self { guard, command: Cell::new(None), exit: Cell::new(None) }
     }
 
     /// Reaps children as they exit.
@@ -92,8 +98,8 @@ impl Reaper {
         self.command.set(Some(command));
     }
 
-    /// Reaps the children that have exited. Returns the command's status if it has ever been among them.
-    pub(super) fn reap_all(&self) -> Option<ExitStatus> {
+    /// Reaps the children that have exited. Returns the command's exit if it has ever been among them.
+    pub(super) fn reap_all(&self) -> Option<(ExitStatus, bool)> {
         while let Ok(Some((child, _))) = peek() {
             if child == self.guard {
                 // `peek` would return the dead guard forever.
@@ -105,15 +111,17 @@ impl Reaper {
             }
             self.reap(child);
         }
-        self.status.get()
+        self.exit.get()
     }
 
     fn reap(&self, child: Pid) {
+        let is_command = self.command.get() == Some(child);
+        let has_own_group = is_command && leads_work_group(child);
         if let Some(status) = reap(child)
-            && self.command.get() == Some(child)
+            && is_command
         {
             self.command.set(None);
-            self.status.set(Some(status));
+            self.exit.set(Some((status, has_own_group)));
         }
     }
 

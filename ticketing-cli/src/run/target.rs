@@ -2,6 +2,7 @@
 
 use std::cell::Cell;
 use std::collections::{BTreeSet, HashSet};
+use std::iter;
 
 use nix::errno::Errno;
 use nix::sys::signal::{SIGKILL, SIGTERM, kill, killpg};
@@ -15,8 +16,8 @@ use crate::system::Handle;
 
 /// The command, its process group and its descendants.
 ///
-/// The processes *in scope* must exit before the lock is released. After a success, those are the group's members, and
-/// otherwise also every descendant.
+/// The processes *in scope* must exit before the lock is released. After a success, those are the members of the
+/// command's [groups](Self::groups), and otherwise also every descendant.
 #[derive(Debug)]
 pub(super) struct Target {
     /// The guard's pid, which stays reserved because `run` reaps the guard last.
@@ -29,7 +30,7 @@ pub(super) struct Target {
     /// The pids and process groups of children of `root` that the command did not start.
     unrelated: Vec<Pid>,
     pub(super) lifecycle: Lifecycle,
-    /// The member of the group that was last seen alive. Checking it saves a scan of all the host's processes.
+    /// The member of a group that was last seen alive. Checking it saves a scan of all the host's processes.
     live_member: Cell<Option<Pid>>,
 }
 
@@ -67,15 +68,45 @@ impl Target {
         self.handle.as_ref().is_some_and(Handle::has_exited)
     }
 
-    /// Signals the command and its process group.
+    /// Returns the group that the command started in and, after a success, the one that it led.
+    fn groups(&self) -> impl Iterator<Item = Pid> {
+        let has_own_group = self.spares_daemons() && self.lifecycle.has_own_group();
+        iter::once(self.group).chain(has_own_group.then_some(self.command))
+    }
+
+    /// Returns whether the group that the command led has just lost its last member, which frees its ID for reuse.
+    pub(super) fn has_own_group_ended(&self) -> bool {
+        self.lifecycle.has_own_group() && is_gone(self.command)
+    }
+
+    /// Signals the command and its process groups.
     pub(super) fn send(&self, signal: Signal) {
         if let Some(handle) = &self.handle
             && getpgid(Some(self.command)) != Ok(self.group)
         {
             handle.send(signal);
         }
-        let group = rustix::process::Pid::from_raw(self.group.as_raw()).expect("a pid is positive");
-        _ = kill_process_group(group, signal);
+        for group in self.groups() {
+            let group = rustix::process::Pid::from_raw(group.as_raw()).expect("a pid is positive");
+            _ = kill_process_group(group, signal);
+        }
+    }
+
+    /// After a success, kills the two leftovers that are not work: a `sleep` whose parent has exited, and git's credential
+    /// cache, once no work is left that could use it.
+    pub(super) fn kill_idle(&self) {
+        if !self.spares_daemons() {
+            return;
+        }
+        let is_member =
+            |process: &Process| process.is_alive && self.groups().any(|group| group == process.group);
+        let orphans = self.children_of_root().into_iter().filter_map(Process::read).filter(is_member);
+        let (sleeps, others): (Vec<_>, Vec<_>) = orphans.partition(|orphan| orphan.is_named(c"sleep"));
+        // A `sleep` cannot wait for the others, because it may hold the pipe of a logger.
+        sleeps.iter().for_each(|sleep| sleep.send(Signal::KILL));
+        if others.iter().all(Process::is_credential_cache) {
+            others.iter().for_each(|cache| cache.send(Signal::KILL));
+        }
     }
 
     pub(super) fn apply(&self, act: StopSignal) {
@@ -112,7 +143,7 @@ impl Target {
         let mut unasked = Vec::new();
         self.visit_descendants(|process| {
             // A nested `run` passes its own signal on to everything below its guard.
-            if process.name == Name::new(GUARD_NAME.to_bytes()) {
+            if process.is_named(GUARD_NAME) {
                 return false;
             }
             if self.is_reached_by_send(process)
@@ -155,29 +186,36 @@ impl Target {
     /// Returns whether nothing in scope can run any more. `is_childless` means that every descendant has
     /// exited.
     pub(super) fn confirm_finished(&self, is_childless: bool) -> bool {
-        let is_finished = (is_childless || self.spares_daemons()) && self.is_group_empty();
+        let is_finished = (is_childless || self.spares_daemons()) && self.are_groups_empty();
         if is_finished {
-            // The check of the group can miss a member that forks.
+            // A scan can still miss a member that forks just as pids wrap around.
             self.send(Signal::KILL);
         }
         is_finished
     }
 
-    /// Returns whether the process group has no live member.
-    pub(super) fn is_group_empty(&self) -> bool {
+    fn are_groups_empty(&self) -> bool {
+        self.groups().all(|group| self.is_empty(group))
+    }
+
+    /// Returns whether `group` is known to have no live member.
+    fn is_empty(&self, group: Pid) -> bool {
         let member = self.live_member.get().and_then(Process::read);
-        if member.is_some_and(|member| member.is_alive && member.group == self.group) {
+        if member.is_some_and(|member| member.is_alive && member.group == group) {
             return false;
         }
         let zombies = || {
-            let members = self.members();
-            self.live_member.set(members.iter().find(|member| member.is_alive).map(|member| member.pid));
-            members.iter().map(|member| (!member.is_alive).then_some(member.pid)).collect::<Option<Vec<_>>>()
+            let members = ProcessTable::open()?.members(group);
+            self.live_member
+                .set(members.iter().flatten().find(|member| member.is_alive).map(|member| member.pid));
+            // A scan in which a process has vanished proves nothing.
+            let zombie = |member: Option<Process>| member.filter(|it| !it.is_alive).map(|it| it.pid);
+            members.into_iter().map(zombie).collect::<Option<Vec<_>>>()
         };
         // One scan can miss the child of a member that forks and exits meanwhile.
         let has_only_zombies =
             || zombies().is_some_and(|first| !first.is_empty() && zombies() == Some(first));
-        is_gone(self.group) || has_only_zombies() || is_gone(self.group)
+        is_gone(group) || has_only_zombies() || is_gone(group)
     }
 
     /// Returns whether the caller has a child, even a zombie, that it [adopted](Self::adopt) from the
@@ -208,7 +246,7 @@ impl Target {
         let mut names: BTreeSet<_> =
             processes.iter().filter(|process| process.is_alive).map(|process| process.name).collect();
         let reaches_group = act == StopSignal::Kill || !self.is_group_asked();
-        if names.is_empty() && reaches_group && !self.is_group_empty() {
+        if names.is_empty() && reaches_group && !self.are_groups_empty() {
             names.insert(Name::default());
         }
         names
@@ -258,7 +296,8 @@ impl Target {
     }
 
     fn members(&self) -> Vec<Process> {
-        ProcessTable::open().map(|table| table.members(self.group)).unwrap_or_default()
+        let Some(table) = ProcessTable::open() else { return Vec::new() };
+        self.groups().flat_map(|group| table.members(group)).flatten().collect()
     }
 }
 
@@ -290,12 +329,13 @@ mod tests {
         let mut members = [leader, sleep_in_group(group.as_raw())];
         let target = Target::new(group, group, Deadlines::of(now(), Duration::ZERO, Duration::ZERO));
         for _ in &members {
-            assert!(!target.is_group_empty());
+            assert!(!target.is_empty(group));
             let member = target.live_member.get().expect("a live member");
             kill(member, SIGKILL).expect("it exists");
             waitid(Id::Pid(member), WaitPidFlag::WEXITED | WaitPidFlag::WNOWAIT).expect("it exits");
         }
-        assert!(target.is_group_empty(), "only zombies are left");
+        // A process of another test can vanish during a scan.
+        assert!((0..1000).any(|_| target.is_empty(group)), "only zombies are left");
         for member in &mut members {
             member.wait().expect("it has exited");
         }

@@ -286,11 +286,16 @@ impl<'a> Work<'a> {
             .for_each(|signal| signals.relay(signal));
         if state == GuardState::Dead {
             self.target.adopt(self.unrelated.clone());
-            if let Some(status) = self.reaper.reap_all()
+            if let Some((status, has_own_group)) = self.reaper.reap_all()
                 && self.target.lifecycle.status().is_none()
             {
+                self.share(Input::OwnGroup(has_own_group));
                 self.share(Input::Exited(status));
             }
+            if self.target.has_own_group_ended() {
+                self.share(Input::OwnGroup(false));
+            }
+            self.target.kill_idle();
             self.guard.is_childless = !self.target.has_adopted_children();
         }
         state

@@ -251,7 +251,7 @@ fn max_hold_is_no_failure_if_the_command_had_already_exited() {
     let jobs = Jobs::start(&[]);
     // The leftover is killed after 16 s, and half of the grace before the maximum hold has passed after 13 s.
     let options = "--once 1 --at-most-once --stop-leftovers --max-hold 20 --grace 14";
-    assert_exit(&jobs.run(options, "trap '' TERM; sleep 60 &"), 0, "");
+    assert_exit(&jobs.run(options, "trap '' TERM; (sleep 60; echo late) &"), 0, "");
     assert_eq!(jobs.summary(), json!(["ok", 1, null, null]));
 }
 
@@ -506,10 +506,14 @@ fn hosts_in_different_zones_run_the_manuals_crontab_once_a_day() {
 #[test]
 fn a_job_fails_if_its_background_work_is_stopped() {
     let jobs = Jobs::start(&[]);
-    assert_exit(&jobs.run("--once 1 --grace 1", "sleep 60 &"), 85, "left processes running");
+    assert_exit(&jobs.run("--once 1 --grace 1", "(sleep 60; echo late) &"), 85, "left processes running");
     assert_eq!(jobs.summary(), json!(["failed", 0, 1, "background work was stopped"]));
     // SIGKILL comes as the hold ends, which is too late for a record.
-    assert_exit(&jobs.run("--once 1 --max-hold 9 --grace 6", "trap '' TERM; sleep 60 &"), 85, "");
+    assert_exit(
+        &jobs.run("--once 1 --max-hold 9 --grace 6", "trap '' TERM; (sleep 60; echo late) &"),
+        79,
+        "--max-hold",
+    );
     assert_eq!(jobs.summary(), json!(["failed", 0, 2, "stopped by --max-hold"]));
     assert_eq!(stdout(&jobs.run("--once 1", "(sleep 3; echo late) &")), "late\n");
     assert_eq!(jobs.summary(), json!(["ok", 1, null, null]));

@@ -1,7 +1,7 @@
 //! The processes that a command leaves get time to finish, and are asked to exit only once.
 
 use std::io::{BufRead as _, BufReader};
-use std::process::Command;
+use std::process::{Command, Output};
 use std::time::Duration;
 
 use nix::sys::signal::{Signal, kill};
@@ -297,14 +297,17 @@ fn the_message_names_the_stopped_processes_after_a_success_or_a_failure() {
 const BACKGROUND: &str = "sh tool & echo > sentinel.up; echo $$ > script.pid";
 
 impl Stop {
-    /// Starts [`BACKGROUND`], and returns once `run` has said that it is waiting.
     fn start_waiting(options: &[&str]) -> Self {
-        let mut stop = Self::start(options, BACKGROUND);
-        let mut lines = BufReader::new(stop.run.0.stderr.as_mut().expect("a pipe")).lines();
+        Self::start(options, BACKGROUND).waiting()
+    }
+
+    /// Returns once `run` has said that it is waiting for the tool.
+    fn waiting(mut self) -> Self {
+        let mut lines = BufReader::new(self.run.0.stderr.as_mut().expect("a pipe")).lines();
         let names = if cfg!(portable) { "" } else { " (sh)" };
         let expected = format!("waiting for the processes that the command left running{names}");
         assert!(lines.any(|line| line.expect("UTF-8").ends_with(&expected)));
-        stop
+        self
     }
 }
 
@@ -403,6 +406,103 @@ fn the_guard_names_the_processes_that_it_stops_while_run_is_suspended() {
     stop.run.signal(Signal::SIGCONT);
     assert_eq!(stop.run.code(), Some(85));
     assert!(stop.run.stderr().contains("which were stopped (sh), so"));
+}
+
+/// Runs `command` as a job in the directory of `evidence`.
+fn run_job(evidence: &Evidence, command: &[&str]) -> Output {
+    let server = Server::with(&["--state-dir", &evidence.text("state")]);
+    let mut run = server.run(&[&["--once", "1", "k", "--"], command].concat());
+    run.current_dir(evidence.path("")).output().expect("the program")
+}
+
+#[test]
+#[cfg(not(portable))]
+fn a_sleep_whose_parent_has_exited_is_not_work() {
+    const WATCHDOG: &str =
+        "(sleep 600 & echo $! > pid; wait) & until [ -s pid ]; do sleep 0.1; done; kill $!";
+    let cases = [("env", ""), ("env", "exec > >(tee log);"), ("timeout 600", ""), ("env", "kill -9 $PPID;")];
+    concurrently(cases, |(wrapper, prelude)| {
+        let evidence = Evidence::new();
+        evidence.write("script", &format!("{prelude} {WATCHDOG}"));
+        let output = run_job(&evidence, &["sh", "-c", &format!("exec {wrapper} bash script")]);
+        assert_exit(&output, 0, "");
+        let sleep = Pid::from_raw(evidence.line("pid").parse().expect("a pid"));
+        assert!(matches!(process_state(sleep), None | Some('Z' | 'X')), "{wrapper} {prelude}");
+    });
+}
+
+#[test]
+fn a_sleep_whose_parent_is_waiting_is_work() {
+    let output = run_job(&Evidence::new(), &["sh", "-c", "(sleep 1 && echo uploaded) &"]);
+    assert_eq!((output.status.code(), &output.stdout[..]), (Some(0), &b"uploaded\n"[..]));
+}
+
+#[test]
+#[cfg(not(portable))]
+#[ignore = "needs git"]
+fn the_credential_cache_of_git_lasts_only_as_long_as_the_work() {
+    const SCRIPT: &str = r#"
+cache() { git credential-cache --socket "$PWD/cache/socket" "$@"; }
+printf 'url=https://example.com\nusername=u\npassword=cached\n' | cache store
+(sleep 1; echo url=https://example.com | cache get) &"#;
+    let output = run_job(&Evidence::new(), &["sh", "-c", SCRIPT]);
+    assert_exit(&output, 0, "");
+    assert!(String::from_utf8_lossy(&output.stdout).contains("password=cached"), "{output:?}");
+}
+
+#[test]
+#[cfg(not(portable))]
+fn the_group_that_the_command_leads_is_work_for_either_supervisor() {
+    concurrently([None, Some(false), Some(true)], |kills_guard| {
+        let prelude = if kills_guard == Some(true) { "kill -9 $PPID;" } else { "" };
+        let script = format!("{prelude} exec timeout 600 sh -c '{BACKGROUND}'");
+        let mut stop = Stop::start(&["--grace", "120"], &script).waiting();
+        if kills_guard == Some(false) {
+            stop.run.signal(Signal::SIGKILL);
+            stop.run.wait();
+        }
+        assert_eq!(stop.finish(), "clean\n");
+        assert_eq!(stop.run.code(), (kills_guard != Some(false)).then_some(0));
+        eventually("the lock is free", || !stop.is_held());
+    });
+}
+
+#[test]
+#[cfg(not(portable))]
+fn the_group_that_the_command_leads_is_stopped_in_the_end() {
+    let mut stop = Stop::start(&["--grace", "3"], &format!("exec timeout 600 sh -c '{BACKGROUND}'"));
+    assert_eq!(stop.run.code(), Some(85));
+    assert!(!stop.is_alive("tool"));
+    assert_eq!(stop.evidence.read("signals"), "TERM\n");
+}
+
+#[test]
+fn a_session_of_the_command_and_other_groups_are_daemons() {
+    const START: &str =
+        "sh tool & until [ -s tool.pid ]; do sleep 0.1; done; echo > sentinel.up; echo > script.pid";
+    for (before, after) in [("exec setsid", ""), ("timeout 600", "; true")] {
+        let mut stop = Stop::start(&[], &format!("{before} sh -c '{START}' {after}"));
+        assert_eq!(stop.run.code(), Some(0));
+        assert!(stop.is_alive("tool"), "{before}");
+        stop.evidence.write("idle", "exit\n");
+    }
+}
+
+#[test]
+#[cfg(not(portable))]
+fn work_that_keeps_moving_to_a_new_process_is_awaited() {
+    // The daemon never reaps a child that has stayed in the group, so only a scan can show that the group is empty.
+    const SCRIPT: &str = "
+sh -c 'true & echo $$ > daemon; exec setsid sleep 600' > /dev/null 2>&1 &
+sh relay 0";
+    for _ in 0..10 {
+        let evidence = Evidence::new();
+        evidence.write("relay", "if [ $1 -lt 100 ]; then sh relay $(($1 + 1)) & else echo finished; fi");
+        let output = run_job(&evidence, &["sh", "-c", SCRIPT]);
+        let daemon = Pid::from_raw(evidence.line("daemon").parse().expect("a pid"));
+        kill(daemon, Signal::SIGKILL).expect("the daemon has survived");
+        assert_eq!((output.status.code(), &output.stdout[..]), (Some(0), &b"finished\n"[..]));
+    }
 }
 
 #[test]

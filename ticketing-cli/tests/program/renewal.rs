@@ -88,7 +88,9 @@ fn the_default_lease_is_the_shortest_that_fits_or_else_the_longest() {
         ("--max-hold 1h", 30.0),
         ("--grace 40", 80.0),
         ("--renew --grace 40", 80.0),
-        ("--grace 126", 250.0),
+        ("--grace 125", 250.0),
+        ("--grace 126 --lease 200", 200.0),
+        ("--grace 126 --base-protocol", 250.0),
         ("--base-protocol", 250.0),
     ] {
         let arguments: Vec<_> = options.split(' ').chain(["--report", "-", "k", "--", "true"]).collect();
@@ -288,7 +290,10 @@ fn impossible_options_are_usage_errors() {
         ("--lease 10m", "use --renew"),
         ("--lease 60 --wait 10m", "use --renew"),
         ("--max-hold 10m --base-protocol", "--base-protocol"),
-        ("--renew --grace 126", "at most half"),
+        ("--renew --lease 60 --grace 31", "at most half of --lease"),
+        ("--grace 126", "or 125 s; lower it"),
+        ("--grace 5m", "or 125 s; lower it"),
+        ("--renew --grace 126", "or 125 s; lower it"),
         ("--renew --base-protocol", "--base-protocol"),
         ("--key l --base-protocol", "--base-protocol"),
         (&format!("--label {}", "x".repeat(129)), "the limit is 128"),

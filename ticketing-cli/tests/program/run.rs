@@ -364,7 +364,7 @@ fn leftover_processes_are_terminated_before_the_release() {
     assert!(stderr(&output).contains("left processes running"), "{}", stderr(&output));
 
     // Otherwise a forgotten `wait` would pass for a success.
-    let output = server.run_to_end(&["--grace", "1", "k", "--", "sh", "-c", &format!("sleep {mark} &")]);
+    let output = server.run_to_end(&["--grace", "1", "k", "--", "sh", "-c", "(sleep 60; echo late) &"]);
     assert_eq!(output.status.code(), Some(85));
     assert!(stderr(&output).contains("left processes running, which were stopped"), "{}", stderr(&output));
 

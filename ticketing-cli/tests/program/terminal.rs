@@ -365,6 +365,25 @@ fn a_process_gets_sigterm_unless_the_terminal_asked_it_to_exit() {
 }
 
 #[test]
+fn the_jobs_of_an_interactive_shell_survive() {
+    let server = Server::start();
+    let evidence = Evidence::new();
+    evidence.write("service", "echo $$ > $1; while [ -e service ]; do sleep 0.1; done");
+    let script = format!("cd '{}'; run k -- bash --norc --noprofile -i; echo \"code $?\"", evidence.text(""));
+    let mut session = Session::script(&script, &server);
+    // Without job control, the second job stays in the shell's own group.
+    session.type_in(
+        "nohup sh service job &> /dev/null & set +m; nohup sh service member &> /dev/null & set -m\n",
+    );
+    let services = ["job", "member"].map(|name| Pid::from_raw(evidence.line(name).parse().expect("a pid")));
+    session.type_in("exit\n");
+    session.wait_for("code 0");
+    for service in services {
+        assert!(!matches!(process_state(service), None | Some('Z' | 'X')));
+    }
+}
+
+#[test]
 fn a_hangup_makes_background_work_incomplete_unless_it_is_ignored() {
     // The shell leads the session, and passes no SIGHUP on to `run`.
     for (trap, code) in [(":", "85"), ("''", "0")] {

@@ -114,6 +114,7 @@ fn encode_input(at: Instant, input: Input) -> (u8, u128) {
         Input::SignalLeftovers(signal, Cause::Timeout) => (19, signal as u64),
         Input::SignalLeftovers(signal, Cause::Lease) => (20, signal as u64),
         Input::SignalLeftovers(signal, Cause::Request) => (21, signal as u64),
+        Input::OwnGroup(exists) => (22, exists.into()),
     };
     (tag, (at.since_origin().as_nanos() << u64::BITS) | u128::from(value))
 }
@@ -135,6 +136,7 @@ fn decode_input(tag: u8, value: u64) -> Option<Input> {
         19 => Input::SignalLeftovers(signal, Cause::Timeout),
         20 => Input::SignalLeftovers(signal, Cause::Lease),
         21 => Input::SignalLeftovers(signal, Cause::Request),
+        22 => Input::OwnGroup(value != 0),
         _ => return None,
     })
 }
@@ -162,6 +164,8 @@ mod tests {
             Input::Hangup,
             Input::Stop,
             Input::RunKilled,
+            Input::OwnGroup(false),
+            Input::OwnGroup(true),
             Input::Exited(ExitStatus::from_raw(255 << 8)),
             Input::WindDown(LeftoverRule { time, is_work: false }),
             Input::WindDown(LeftoverRule { time, is_work: true }),
