@@ -30,7 +30,7 @@ def everyday_cli(users):
     users.cli("ping")
     users.cli("run", "plain", "--", "true")
     users.cli("run", "failing", "--", "sh", "-c", "exit 3", code=3)
-    users.cli("run", "--renew", "pipeline", "--", "sh", "-c", "seq 1000 | sort | tail -n 1")
+    users.cli("run", "pipeline", "--", "sh", "-c", "seq 1000 | sort | tail -n 1")
     repeat(lambda: users.cli("run", "--wait=60", "queue", "--", "sleep", "0.1"), 5, per_second=20)
     hosts = [users.spawn("run", "--once=1", "--wait=60", "migration", "--", "echo", "ran") for _ in range(3)]
     assert "".join(map(users.finish, hosts)) == "ran\n", "the job did not run exactly once"
@@ -248,11 +248,24 @@ def late_jobs(servers, users):
 
 
 @scenario()
+def background_work(servers, users):
+    """Scripts leave a logger, a short task or a daemon, and succeed."""
+    servers.standalone()
+    for script in (
+        "exec > >(cat); echo done",
+        "(sleep 0.2; echo done) &",
+        "setsid sleep 5 > /dev/null 2>&1 & echo done",
+    ):
+        output = users.cli("run", "--once=1", users.new_key(), "--", "bash", "-c", script)
+        assert output == "done\n", f"the work of `{script}` was cut short"
+
+
+@scenario()
 def clean_up_after_sigterm(servers, users):
     """A script's trap starts its clean-up in the background, and exits."""
     servers.standalone()
     script = "trap '(sleep 5; echo clean) & exit 1' TERM; echo started; sleep 60 & wait"
-    job = users.spawn("run", "--renew", "backup", "--", "sh", "-c", script)
+    job = users.spawn("run", "backup", "--", "sh", "-c", script)
     eventually(job.output.read_text)
     job.terminate()
     if "clean" not in users.finish(job, code=1):
