@@ -16,7 +16,9 @@ use ticketing_testkit::job_server::{Answer, JobServer};
 
 use crate::input::assert_exit;
 use crate::operate::AdminServer;
-use crate::support::{Evidence, Running, concurrently, eventually, reset_signals, stderr, stdout, ticketing};
+use crate::support::{
+    Evidence, Running, concurrently, eventually, pid, reset_signals, stderr, stdout, stop, ticketing,
+};
 
 /// A server with a state directory, whose jobs use the key `k`.
 struct Jobs(AdminServer);
@@ -644,7 +646,7 @@ fn the_conflict_code_does_not_cover_a_job_that_runs_nowhere() {
         ticketing("acquire").args(["-s", &jobs.0.server.address(), "--shared", "k"]).output().unwrap();
     assert!(reader.status.success());
     assert_exit(&jobs.run("--once 1 -E 0", "true"), 75, "not acquired");
-    jobs.0.server.signal(Signal::SIGSTOP);
+    stop(pid(&jobs.0.server.child));
     assert_exit(&jobs.run("--once 1 -E 0", "true"), 69, "not acquired");
 }
 

@@ -294,7 +294,7 @@ fn the_message_names_the_stopped_processes_after_a_success_or_a_failure() {
 }
 
 /// A script that succeeds while its tool is still working.
-const BACKGROUND: &str = "sh tool & echo > sentinel.up; echo $$ > script.pid";
+const BACKGROUND: &str = "sh tool 2> /dev/null & echo > sentinel.up; echo $$ > script.pid";
 
 impl Stop {
     fn start_waiting(options: &[&str]) -> Self {
