@@ -92,8 +92,8 @@ impl Target {
         }
     }
 
-    /// After a success, kills the two leftovers that are not work: a `sleep` whose parent has exited, and git's credential
-    /// cache, once no work is left that could use it.
+    /// After a success, kills the two leftovers that are not work: a `sleep` whose parent has exited, and git's
+    /// credential cache, once no work is left that could use it.
     pub(super) fn kill_idle(&self) {
         if !self.spares_daemons() {
             return;

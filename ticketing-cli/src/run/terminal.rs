@@ -37,8 +37,8 @@ impl Terminal {
         self.foreground_group() == Some(group)
     }
 
-    /// Returns whether the terminal has hung up, unless SIGHUP is ignored, as under `nohup`. Writes to it then fail, which
-    /// can end a process before any SIGHUP arrives.
+    /// Returns whether the terminal has hung up, unless SIGHUP is ignored, as under `nohup`. Writes to it then fail,
+    /// which can end a process before any SIGHUP arrives.
     pub(crate) fn has_hung_up(&self) -> bool {
         tcgetattr(&self.file).is_err() && !was_ignored(Signal::SIGHUP as i32)
     }
