@@ -8,13 +8,15 @@ use std::time::Duration;
 use clap::Args;
 use clap::builder::ArgPredicate::IsPresent;
 use ticketing_program::Escaped;
+use ticketing_proto::client::max_grace;
+use ticketing_proto::limits::MAX_LEASE;
 
 use super::job::OnceArgs;
 use super::mistakes::{self, FORM};
 use super::search::find;
 use crate::exit::Failure;
 use crate::lock::args::LockArgs;
-use crate::lock::plan::{Plan, suggest};
+use crate::lock::plan::{self, Plan, suggest};
 use crate::options::flags::ClientArgs;
 use crate::options::value_parsers::seconds;
 
@@ -70,7 +72,7 @@ pub(crate) struct RunArgs {
     /// Send SIGTERM this long before the lease expires
     ///
     /// Defaults to a tenth of the lease or of --max-hold, and at most 5. If given, it also replaces the 30 s
-    /// that the command's background work may take to finish.
+    /// that the command's background work may take to finish. With renewal, it is at most 125.
     #[arg(long, value_name = "SECS", value_parser = seconds, help_heading = "Lock")]
     pub(crate) grace: Option<Duration>,
 
@@ -145,14 +147,15 @@ Exit codes:
   76   indeterminate: the command did not run, but the lock may be held
   77   the secret or certificate was rejected, or the secret does not cover a key
   78   the server does not support an option, or needs --state-dir for a job
-  79   the command was stopped: the lease expired, --max-hold was reached or
-       the lock was lost
+  79   the command or its background work was stopped: the lease expired,
+       --max-hold was reached or the lock was lost
   80   the command succeeded, but the lock was lost meanwhile
   82   a job's command exited with 0, but its number may not be recorded, or it
        had been asked to stop
   83   an at-most-once job did not run, but its number may be recorded
   84   a job's recorded number is in the future: check clocks and zones
-  85   the command succeeded, but left processes that had to be stopped
+  85   the command succeeded, but its background work took too long, or was
+       interrupted by a request to exit
   126  the command cannot be executed
   127  the command was not found";
 
@@ -170,10 +173,18 @@ impl RunArgs {
             None => Plan::renewed_to_fit(wait, budget, grace, max_hold),
         };
         let renewed = renewed.and_then(|plan| plan.held_at_least(hold_at_least));
-        let plans = if self.renew || max_hold.is_some() || self.once.flag().is_some() {
-            renewed.map(|plan| (plan, None))
-        } else if lease.is_some() || self.lock.base_protocol || (renewed.is_err() && fixed.is_ok()) {
+        let must_renew = self.renew || max_hold.is_some() || self.once.flag().is_some();
+        let plans = if !must_renew && (lease.is_some() || self.lock.base_protocol) {
             fixed.map(|plan| (plan, None))
+        } else if let Some(grace) = grace.filter(|&grace| grace > max_grace(MAX_LEASE)) {
+            Err(format!(
+                "--grace is {}; with renewal it can be at most half of the longest lease, or {}; lower it, and make the \
+                 command wait for background work that takes longer",
+                plan::seconds(grace),
+                plan::seconds(max_grace(MAX_LEASE))
+            ))
+        } else if must_renew {
+            renewed.map(|plan| (plan, None))
         } else {
             renewed.map(|plan| (plan, fixed.ok()))
         };

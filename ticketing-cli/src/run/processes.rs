@@ -1,16 +1,20 @@
 //! Reads the process table from `/proc`, on systems that have one.
 
+use std::array;
 use std::collections::{BTreeSet, HashMap};
 use std::ffi::CStr;
 use std::fs;
 use std::path::Path;
 use std::process::Child;
 
-use nix::unistd::{Pid, getpid};
+use nix::errno::Errno;
+use nix::libc::SIGTSTP;
+use nix::unistd::{Pid, getpgid, getpid};
 use rustix::process::{Signal, kill_process};
 use ticketing_program::Escaped;
 use ticketing_tokio::now;
 
+use crate::dispositions::was_ignored;
 use crate::system::{Handle, TRACKS_DESCENDANTS};
 
 /// The kernel's flag in `/proc/PID/stat` for a process that has begun to exit.
@@ -22,7 +26,7 @@ const TICK_MILLIS: u64 = 10;
 const PID_BITS: u32 = 22;
 
 /// The most process names in one message.
-const MAX_NAMES: usize = 10;
+pub(super) const MAX_NAMES: usize = 10;
 
 /// The name of a guard process. It must not match `pkill -f ticketing`, which would kill both supervisors.
 pub(super) const GUARD_NAME: &CStr = c"lock-guard";
@@ -61,18 +65,34 @@ impl Moment {
     }
 }
 
+/// The kernel's name for a process, padded with zeros. The default stands for processes that the table does not show.
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(crate) struct Name(pub(super) [u8; 16]);
+
+impl Name {
+    pub(super) fn new(bytes: &[u8]) -> Self {
+        Self(array::from_fn(|index| bytes.get(index).copied().unwrap_or(0)))
+    }
+
+    /// Returns the first word, because some programs append their arguments.
+    fn word(&self) -> Option<String> {
+        let name = String::from_utf8_lossy(&self.0);
+        name.trim_end_matches('\0').split_whitespace().next().map(|word| Escaped(word).to_string())
+    }
+}
+
 /// A snapshot of one process.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Process {
     pub(super) pid: Pid,
     pub(super) parent: Pid,
     pub(super) group: Pid,
+    session: Pid,
     /// False for a zombie.
     pub(super) is_alive: bool,
     /// The process has begun to exit, and adopts no more orphans.
     pub(super) is_exiting: bool,
-    /// The process is the guard of some `run`.
-    pub(super) is_guard: bool,
+    pub(super) name: Name,
     /// The ignored signals, except real-time ones.
     pub(super) ignored: SignalMask,
     /// Distinguishes processes that had the same pid.
@@ -87,30 +107,45 @@ impl Process {
         let name_end = stat.iter().rposition(|&byte| byte == b')')?;
         let fields = str::from_utf8(&stat[name_end + 1..]).ok()?;
         let fields: Vec<&str> = fields.split_ascii_whitespace().collect();
-        let &[state, parent, group, _, _, _, flags, .., threads, _, start_time] = fields.get(..20)? else {
+        let &[state, parent, group, session, _, _, flags, .., threads, _, start_time] = fields.get(..20)?
+        else {
             return None;
         };
         Some(Self {
             pid,
             parent: Pid::from_raw(parent.parse().ok()?),
             group: Pid::from_raw(group.parse().ok()?),
+            session: Pid::from_raw(session.parse().ok()?),
             // A process whose main thread has exited looks like a zombie while its other threads run.
             is_alive: !matches!((state, threads), ("Z" | "X", "0" | "1")),
             is_exiting: flags.parse::<u32>().ok()? & PF_EXITING != 0,
-            is_guard: stat.get(name_start..name_end) == Some(GUARD_NAME.to_bytes()),
+            name: Name::new(stat.get(name_start..name_end)?),
             ignored: fields.get(30).and_then(|ignored| ignored.parse().ok()).unwrap_or(0),
             start_time: start_time.parse().ok()?,
         })
     }
 
-    /// Returns the first word of the kernel's name for the process. Some programs append their arguments to that.
-    pub(super) fn name(&self) -> Option<String> {
-        let name = fs::read(format!("/proc/{}/comm", self.pid)).ok()?;
-        String::from_utf8_lossy(&name).split_whitespace().next().map(str::to_owned)
-    }
-
     pub(super) fn started(&self) -> Moment {
         Moment::new(self.start_time, self.pid.as_raw().cast_unsigned())
+    }
+
+    pub(super) fn is_named(&self, name: &CStr) -> bool {
+        self.name == Name::new(name.to_bytes())
+    }
+
+    /// Returns whether this is the daemon of git's `credential.helper=cache`, which stays in its caller's process group.
+    pub(super) fn is_credential_cache(&self) -> bool {
+        let arguments = || fs::read(format!("/proc/{}/cmdline", self.pid)).unwrap_or_default();
+        // Before version 2.29, the daemon was a program of its own.
+        let is_daemon = |word: &[u8]| word.ends_with(b"credential-cache--daemon");
+        self.name.0.starts_with(b"git") && arguments().split(|&byte| byte == 0).take(2).any(is_daemon)
+    }
+
+    /// Returns whether the process leads a group for its work, as `timeout` does, and is neither a daemon nor an
+    /// interactive shell. Such a shell ignores SIGTSTP, and most also return to their first group as they exit.
+    pub(super) fn leads_work_group(&self) -> bool {
+        let is_shell = self.ignored & mask(SIGTSTP) != 0 && !was_ignored(SIGTSTP);
+        self.group == self.pid && self.session != self.pid && !is_shell
     }
 
     /// Returns whether the pid still belongs to this process.
@@ -150,7 +185,7 @@ impl ProcessTable {
 
     fn scan() -> Self {
         let mut children: HashMap<Pid, Vec<Pid>> = HashMap::new();
-        for process in all_processes() {
+        for process in all_pids().filter_map(Process::read) {
             children.entry(process.parent).or_default().push(process.pid);
         }
         Self { scanned: Some(children) }
@@ -169,25 +204,33 @@ impl ProcessTable {
         children
     }
 
-    /// Returns the members of a process group, including zombies.
-    pub(super) fn members(&self, group: Pid) -> Vec<Process> {
-        all_processes().filter(|process| process.group == group).collect()
+    /// Returns the members of a process group, including zombies. `None` stands for a listed process that has vanished,
+    /// which may have been a member, and may have started another.
+    pub(super) fn members(&self, group: Pid) -> Vec<Option<Process>> {
+        // `getpgid` is much faster than reading `/proc`, which leaves the host's other processes little time to vanish.
+        let may_be_member = |&pid: &Pid| match getpgid(Some(pid)) {
+            Ok(its_group) => its_group == group,
+            Err(error) => error == Errno::ESRCH,
+        };
+        all_pids().filter(may_be_member).map(Process::read).collect()
     }
 }
 
-fn all_processes() -> impl Iterator<Item = Process> {
+fn all_pids() -> impl Iterator<Item = Pid> {
     let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
-    entries.filter_map(|entry| Process::read(Pid::from_raw(entry.file_name().to_str()?.parse().ok()?)))
+    entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok()).map(Pid::from_raw)
 }
 
 /// Returns process names in parentheses after a space, if there are any.
-pub(super) fn list(names: &BTreeSet<String>) -> String {
+pub(super) fn list(names: &BTreeSet<Name>) -> String {
+    let mut names: Vec<_> = names.iter().filter_map(Name::word).collect();
+    names.dedup();
     if names.is_empty() {
         return String::new();
     }
-    let shown: Vec<_> = names.iter().take(MAX_NAMES).map(|name| Escaped(name).to_string()).collect();
     let rest = if names.len() > MAX_NAMES { " and others" } else { "" };
-    format!(" ({}{rest})", shown.join(", "))
+    names.truncate(MAX_NAMES);
+    format!(" ({}{rest})", names.join(", "))
 }
 
 /// Returns a child's pid.

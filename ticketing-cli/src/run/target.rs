@@ -2,36 +2,22 @@
 
 use std::cell::Cell;
 use std::collections::{BTreeSet, HashSet};
-use std::mem;
-use std::process::ExitStatus;
+use std::iter;
 
 use nix::errno::Errno;
-use nix::sys::signal::{SIGKILL, kill, killpg};
+use nix::sys::signal::{SIGKILL, SIGTERM, kill, killpg};
 use nix::unistd::{Pid, getpgid, getpid};
 use rustix::process::{Signal, kill_process_group};
 
-use super::lease::StopSignal;
-use super::processes::{Process, ProcessTable};
-use super::requests::ExitRequests;
+use super::lease::{Deadlines, StopSignal};
+use super::lifecycle::Lifecycle;
+use super::processes::{GUARD_NAME, Name, Process, ProcessTable};
 use crate::system::Handle;
 
-/// Which processes must exit before the lock is released.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum KillMode {
-    /// The command's process group and every descendant.
-    All,
-    /// Only the process group. A command that succeeds may leave daemons behind.
-    Group,
-}
-
-impl KillMode {
-    /// Returns the mode once the command has exited. One that was asked to exit has not succeeded.
-    pub(super) fn after(status: ExitStatus, was_interrupted: bool) -> Self {
-        if status.success() && !was_interrupted { Self::Group } else { Self::All }
-    }
-}
-
 /// The command, its process group and its descendants.
+///
+/// The processes *in scope* must exit before the lock is released. After a success, those are the members of the
+/// command's [groups](Self::groups), and otherwise also every descendant.
 #[derive(Debug)]
 pub(super) struct Target {
     /// The guard's pid, which stays reserved because `run` reaps the guard last.
@@ -43,17 +29,14 @@ pub(super) struct Target {
     root: Pid,
     /// The pids and process groups of children of `root` that the command did not start.
     unrelated: Vec<Pid>,
-    pub(super) requests: ExitRequests,
-    /// One of the supervisors has sent its SIGTERM.
-    is_terminated: bool,
-    pub(super) kill_mode: KillMode,
-    /// The member of the group that was last seen alive. Checking it saves a scan of all the host's processes.
+    pub(super) lifecycle: Lifecycle,
+    /// The member of a group that was last seen alive. Checking it saves a scan of all the host's processes.
     live_member: Cell<Option<Pid>>,
 }
 
 impl Target {
     /// `command` must be a child of `guard` that has not yet been told to start.
-    pub(super) fn new(guard: Pid, command: Pid) -> Self {
+    pub(super) fn new(guard: Pid, command: Pid, lease: Deadlines) -> Self {
         let handle = Handle::open(command).ok();
         Self {
             group: guard,
@@ -61,9 +44,7 @@ impl Target {
             handle,
             root: guard,
             unrelated: Vec::new(),
-            requests: ExitRequests::default(),
-            is_terminated: false,
-            kill_mode: KillMode::All,
+            lifecycle: Lifecycle::new(lease),
             live_member: Cell::new(None),
         }
     }
@@ -87,25 +68,49 @@ impl Target {
         self.handle.as_ref().is_some_and(Handle::has_exited)
     }
 
-    /// Signals the command and its process group.
+    /// Returns the group that the command started in and, after a success, the one that it led.
+    fn groups(&self) -> impl Iterator<Item = Pid> {
+        let has_own_group = self.spares_daemons() && self.lifecycle.has_own_group();
+        iter::once(self.group).chain(has_own_group.then_some(self.command))
+    }
+
+    /// Returns whether the group that the command led has just lost its last member, which frees its ID for reuse.
+    pub(super) fn has_own_group_ended(&self) -> bool {
+        self.lifecycle.has_own_group() && is_gone(self.command)
+    }
+
+    /// Signals the command and its process groups.
     pub(super) fn send(&self, signal: Signal) {
         if let Some(handle) = &self.handle
             && getpgid(Some(self.command)) != Ok(self.group)
         {
             handle.send(signal);
         }
-        let group = rustix::process::Pid::from_raw(self.group.as_raw()).expect("a pid is positive");
-        _ = kill_process_group(group, signal);
+        for group in self.groups() {
+            let group = rustix::process::Pid::from_raw(group.as_raw()).expect("a pid is positive");
+            _ = kill_process_group(group, signal);
+        }
     }
 
-    /// Records that the other supervisor has sent the one SIGTERM.
-    pub(super) const fn note_terminated(&mut self) {
-        self.is_terminated = true;
+    /// After a success, kills the two leftovers that are not work: a `sleep` whose parent has exited, and git's
+    /// credential cache, once no work is left that could use it.
+    pub(super) fn kill_idle(&self) {
+        if !self.spares_daemons() {
+            return;
+        }
+        let is_member =
+            |process: &Process| process.is_alive && self.groups().any(|group| group == process.group);
+        let orphans = self.children_of_root().into_iter().filter_map(Process::read).filter(is_member);
+        let (sleeps, others): (Vec<_>, Vec<_>) = orphans.partition(|orphan| orphan.is_named(c"sleep"));
+        // A `sleep` cannot wait for the others, because it may hold the pipe of a logger.
+        sleeps.iter().for_each(|sleep| sleep.send(Signal::KILL));
+        if others.iter().all(Process::is_credential_cache) {
+            others.iter().for_each(|cache| cache.send(Signal::KILL));
+        }
     }
 
-    pub(super) fn apply(&mut self, act: StopSignal) {
+    pub(super) fn apply(&self, act: StopSignal) {
         match act {
-            StopSignal::Term if mem::replace(&mut self.is_terminated, true) => {}
             StopSignal::Term => self.term(),
             StopSignal::Kill => self.kill(),
         }
@@ -128,7 +133,8 @@ impl Target {
     /// Returns whether SIGTERM must not go to the whole process group. Only the process table shows which members
     /// have ignored another request.
     fn is_group_asked(&self) -> bool {
-        self.requests.has_sigterm() || (!self.requests.is_empty() && ProcessTable::open().is_some())
+        let requests = &self.lifecycle.requests;
+        requests.has(SIGTERM) || (!requests.is_empty() && ProcessTable::open().is_some())
     }
 
     /// Returns the descendants in scope that no request to exit covers.
@@ -137,11 +143,11 @@ impl Target {
         let mut unasked = Vec::new();
         self.visit_descendants(|process| {
             // A nested `run` passes its own signal on to everything below its guard.
-            if process.is_guard {
+            if process.is_named(GUARD_NAME) {
                 return false;
             }
             if self.is_reached_by_send(process)
-                && self.requests.cover(process, covered.contains(&process.parent))
+                && self.lifecycle.requests.cover(process, covered.contains(&process.parent))
             {
                 covered.insert(process.pid);
             } else {
@@ -150,6 +156,10 @@ impl Target {
             true
         });
         unasked
+    }
+
+    const fn spares_daemons(&self) -> bool {
+        self.lifecycle.state().has_succeeded()
     }
 
     fn is_reached_by_send(&self, process: &Process) -> bool {
@@ -166,7 +176,7 @@ impl Target {
         });
         // With `hidepid`, the walk misses processes such as `ssh-agent`. They end up as children of the root,
         // which alone can be sure that their pids have not been reused.
-        if self.kill_mode == KillMode::All && self.root == getpid() {
+        if !self.spares_daemons() && self.root == getpid() {
             for child in self.children_of_root() {
                 _ = kill(child, SIGKILL);
             }
@@ -176,29 +186,36 @@ impl Target {
     /// Returns whether nothing in scope can run any more. `is_childless` means that every descendant has
     /// exited.
     pub(super) fn confirm_finished(&self, is_childless: bool) -> bool {
-        let is_finished = (is_childless || self.kill_mode == KillMode::Group) && self.is_group_empty();
+        let is_finished = (is_childless || self.spares_daemons()) && self.are_groups_empty();
         if is_finished {
-            // The check of the group can miss a member that forks.
+            // A scan can still miss a member that forks just as pids wrap around.
             self.send(Signal::KILL);
         }
         is_finished
     }
 
-    /// Returns whether the process group has no live member.
-    pub(super) fn is_group_empty(&self) -> bool {
+    fn are_groups_empty(&self) -> bool {
+        self.groups().all(|group| self.is_empty(group))
+    }
+
+    /// Returns whether `group` is known to have no live member.
+    fn is_empty(&self, group: Pid) -> bool {
         let member = self.live_member.get().and_then(Process::read);
-        if member.is_some_and(|member| member.is_alive && member.group == self.group) {
+        if member.is_some_and(|member| member.is_alive && member.group == group) {
             return false;
         }
         let zombies = || {
-            let members = self.members();
-            self.live_member.set(members.iter().find(|member| member.is_alive).map(|member| member.pid));
-            members.iter().map(|member| (!member.is_alive).then_some(member.pid)).collect::<Option<Vec<_>>>()
+            let members = ProcessTable::open()?.members(group);
+            self.live_member
+                .set(members.iter().flatten().find(|member| member.is_alive).map(|member| member.pid));
+            // A scan in which a process has vanished proves nothing.
+            let zombie = |member: Option<Process>| member.filter(|it| !it.is_alive).map(|it| it.pid);
+            members.into_iter().map(zombie).collect::<Option<Vec<_>>>()
         };
         // One scan can miss the child of a member that forks and exits meanwhile.
         let has_only_zombies =
             || zombies().is_some_and(|first| !first.is_empty() && zombies() == Some(first));
-        is_gone(self.group) || has_only_zombies() || is_gone(self.group)
+        is_gone(group) || has_only_zombies() || is_gone(group)
     }
 
     /// Returns whether the caller has a child, even a zombie, that it [adopted](Self::adopt) from the
@@ -216,18 +233,23 @@ impl Target {
         processes.any(|process| process.is_alive && kill(process.pid, None) == Err(Errno::EPERM))
     }
 
-    /// Returns the names of the processes that `act` would reach, or `None` if there are none. The set is empty if
-    /// the process table does not show them.
-    pub(super) fn names_reached_by(&self, act: StopSignal) -> Option<BTreeSet<String>> {
-        let processes = match (self.kill_mode, act) {
-            (KillMode::Group, _) => self.members(),
-            (KillMode::All, StopSignal::Term) => self.unasked_descendants(),
-            (KillMode::All, StopSignal::Kill) => self.descendants(),
+    /// Returns the names of the leftover processes that `act` would reach. The end of the lease needs none.
+    pub(super) fn names_reached_by(&self, act: StopSignal) -> BTreeSet<Name> {
+        let processes = match act {
+            _ if self.lifecycle.status().is_none() || self.lifecycle.state().is_lease_over() => {
+                return BTreeSet::new();
+            }
+            _ if self.spares_daemons() => self.members(),
+            StopSignal::Term => self.unasked_descendants(),
+            StopSignal::Kill => self.descendants(),
         };
-        let names: BTreeSet<_> =
-            processes.iter().filter(|process| process.is_alive).filter_map(Process::name).collect();
+        let mut names: BTreeSet<_> =
+            processes.iter().filter(|process| process.is_alive).map(|process| process.name).collect();
         let reaches_group = act == StopSignal::Kill || !self.is_group_asked();
-        (!names.is_empty() || (reaches_group && !self.is_group_empty())).then_some(names)
+        if names.is_empty() && reaches_group && !self.are_groups_empty() {
+            names.insert(Name::default());
+        }
+        names
     }
 
     /// Returns the live descendants in scope.
@@ -243,7 +265,7 @@ impl Target {
     /// Visits parents before their children, so that a script cannot react to the death of its child. `visit`
     /// returns whether to visit the children of its process.
     fn visit_descendants(&self, mut visit: impl FnMut(&Process) -> bool) {
-        if self.kill_mode == KillMode::Group {
+        if self.spares_daemons() {
             return;
         }
         let Some(table) = ProcessTable::open() else { return };
@@ -274,7 +296,8 @@ impl Target {
     }
 
     fn members(&self) -> Vec<Process> {
-        ProcessTable::open().map(|table| table.members(self.group)).unwrap_or_default()
+        let Some(table) = ProcessTable::open() else { return Vec::new() };
+        self.groups().flat_map(|group| table.members(group)).flatten().collect()
     }
 }
 
@@ -287,8 +310,10 @@ pub(super) fn is_gone(group: Pid) -> bool {
 mod tests {
     use std::os::unix::process::CommandExt as _;
     use std::process::{Child, Command};
+    use std::time::Duration;
 
     use nix::sys::wait::{Id, WaitPidFlag, waitid};
+    use ticketing_tokio::now;
 
     use super::*;
     use crate::run::processes::pid;
@@ -302,14 +327,15 @@ mod tests {
         let leader = sleep_in_group(0);
         let group = pid(&leader);
         let mut members = [leader, sleep_in_group(group.as_raw())];
-        let target = Target::new(group, group);
+        let target = Target::new(group, group, Deadlines::of(now(), Duration::ZERO, Duration::ZERO));
         for _ in &members {
-            assert!(!target.is_group_empty());
+            assert!(!target.is_empty(group));
             let member = target.live_member.get().expect("a live member");
             kill(member, SIGKILL).expect("it exists");
             waitid(Id::Pid(member), WaitPidFlag::WEXITED | WaitPidFlag::WNOWAIT).expect("it exits");
         }
-        assert!(target.is_group_empty(), "only zombies are left");
+        // A process of another test can vanish during a scan.
+        assert!((0..1000).any(|_| target.is_empty(group)), "only zombies are left");
         for member in &mut members {
             member.wait().expect("it has exited");
         }
