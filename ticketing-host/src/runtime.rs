@@ -14,6 +14,7 @@ use std::fmt;
 use std::future::poll_fn;
 use std::io;
 use std::net::{SocketAddr, TcpListener};
+use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
@@ -23,6 +24,12 @@ pub(crate) use alarm::Alarm;
 pub(crate) use blocking::Threads;
 pub(crate) use signal::Signal;
 pub(crate) use task::Task;
+
+/// A task of any type.
+pub type BoxedTask = Pin<Box<dyn Future<Output = ()> + Send>>;
+
+/// Spawns detached tasks on one runtime, from any thread.
+pub type Spawner = Box<dyn Fn(BoxedTask) + Send + Sync>;
 
 /// An async runtime's sockets, timers and executor.
 pub trait Runtime: fmt::Debug + Copy + Send + Sync + 'static {
@@ -35,6 +42,13 @@ pub trait Runtime: fmt::Debug + Copy + Send + Sync + 'static {
 
     /// Spawns a detached task. A panic in the task must not affect other tasks.
     fn spawn(task: impl Future<Output = ()> + Send + 'static);
+
+    /// Returns a spawner for the current runtime, if a task that blocks its worker can stall other tasks while other
+    /// workers are idle. A client then keeps moving its driver to a new task while it renews a lock.
+    #[must_use]
+    fn spawner() -> Option<Spawner> {
+        None
+    }
 
     /// Yields: schedules the current task after all other runnable tasks, including those with pending I/O
     /// events.

@@ -3,6 +3,8 @@
 //! The driver runs application code that can block, such as a log subscriber or, under the broker's mutex, a
 //! certificate verifier. Tickets can also outlive it. The leases therefore have their own mutex, and their watchers
 //! a timer thread. The driver fires the same timers, in case that thread cannot start.
+//!
+//! The thread also starts the driver's [handovers](super::handover).
 
 use std::io;
 use std::sync::{Arc, PoisonError};
@@ -100,6 +102,18 @@ impl Expiry {
         Ok(Poll::Pending)
     }
 
+    /// Makes the thread start the driver's next handover, if it has one.
+    ///
+    /// # Errors
+    /// Fails if the thread cannot start.
+    pub(super) fn arm_handover(self: &Arc<Self>) -> io::Result<()> {
+        let mut state = self.lock();
+        let Some(deadline) = state.leases.handovers.next_deadline() else { return Ok(()) };
+        let needs_thread = state.timer.arm(deadline);
+        drop(state);
+        if needs_thread { self.start_timer() } else { Ok(()) }
+    }
+
     fn start_timer(self: &Arc<Self>) -> io::Result<()> {
         let expiry = Arc::clone(self);
         let spawned = crate::thread::spawn("ticketing-expiry", move || expiry.run_timer());
@@ -117,7 +131,9 @@ impl Expiry {
             let mut state = self.lock();
             let now = clock::now();
             state.leases.watchers.take_due(now, &mut woken);
-            let next = state.leases.watchers.next_deadline();
+            let driver = state.leases.handovers.take_due(now);
+            let next_handover = state.leases.handovers.next_deadline();
+            let next = state.leases.watchers.next_deadline().into_iter().chain(next_handover).min();
             if next.is_none() && woken.is_empty() && has_slept {
                 state.timer = Timer::Stopped;
                 return;
@@ -128,6 +144,9 @@ impl Expiry {
             state.timer = Timer::Sleeping { thread: thread::current(), until };
             drop(state);
             woken.into_iter().for_each(Waker::wake);
+            if let Some(driver) = driver {
+                driver.hand_over();
+            }
             thread::park_timeout(until.saturating_since(clock::now()));
             has_slept = true;
         }

@@ -25,6 +25,7 @@ use super::call::Call;
 use super::connect::{Resolver, TcpConnector, blocking_resolver};
 use super::driver::Driver;
 use super::environment::{Inherited, config_from_env};
+use super::handover::MovableDriver;
 use super::key_watch::KeyWatch;
 use super::reload::SecretLoader;
 use super::shared::{Handle, Shared};
@@ -449,7 +450,13 @@ impl<R: Runtime> ClientBuilder<R> {
         }
         let resolver = self.resolver.unwrap_or_else(|| blocking_resolver(&self.addresses, look_up));
         let connector = TcpConnector::<R>(resolver, PhantomData);
-        R::spawn(Driver::<R, _>::new(Arc::clone(&shared), self.addresses, connector).run());
+        let driver = Driver::<R, _>::new(Arc::clone(&shared), self.addresses, connector).run();
+        if let Some(spawner) = R::spawner() {
+            let driver = MovableDriver::spawn(Box::pin(driver), spawner);
+            shared.expiry.update(|leases, _| leases.handovers.driver = driver);
+        } else {
+            R::spawn(driver);
+        }
         Ok(Client::new(shared))
     }
 }

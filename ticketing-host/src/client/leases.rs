@@ -1,16 +1,18 @@
 //! The current validity of each ticket, as the broker's events report it.
 
 use std::hash::BuildHasher as _;
+use std::mem;
 use std::sync::Arc;
 use std::task::Waker;
 
 use foldhash::fast::RandomState;
 use hashbrown::HashTable;
-use ticketing_proto::client::{AcquireId, CallError, Deadlines, Grant, Loss};
+use ticketing_proto::client::{AcquireId, CallError, Deadlines, Issued, Loss};
 use ticketing_proto::id::Token;
 use ticketing_proto::key::Key;
 use ticketing_proto::time::Instant;
 
+use super::handover::Handovers;
 use super::wakers::is_sparse;
 use super::watchers::{TicketId, Watchers};
 
@@ -33,6 +35,8 @@ pub(super) struct Lease {
     set: KeySet,
     pub(super) expires_at: Instant,
     loss: Option<Loss>,
+    /// Whether [`Leases::handovers`] counts this ticket.
+    is_renewing: bool,
     pub(super) renewal_error: Option<CallError>,
     pub(super) deadlines: Deadlines,
 }
@@ -71,26 +75,25 @@ pub(super) struct Leases {
     table: HashTable<Lease>,
     hasher: RandomState,
     pub(super) watchers: Watchers,
+    pub(super) handovers: Handovers,
     /// The wakers to call once no mutex is locked.
     pub(super) woken: Vec<Waker>,
     is_closed: bool,
 }
 
 impl Leases {
-    pub(super) fn insert(
-        &mut self,
-        now: Instant,
-        id: AcquireId,
-        grant: &Grant,
-        set: KeySet,
-        deadlines: Deadlines,
-    ) {
+    pub(super) fn insert(&mut self, now: Instant, id: AcquireId, issued: &Issued, set: KeySet) {
+        let Issued { ref grant, deadlines, renewed_lease, .. } = *issued;
+        if let Some(lease) = renewed_lease {
+            self.handovers.add_ticket(now, lease);
+        }
         let lease = Lease {
             id: (grant.token, id),
             key: grant.key.clone(),
             set,
             expires_at: grant.valid_until,
             loss: None,
+            is_renewing: renewed_lease.is_some(),
             renewal_error: None,
             deadlines,
         };
@@ -116,7 +119,12 @@ impl Leases {
             self.table.shrink_to(2 * self.table.len(), |lease| self.hasher.hash_one(lease.id.0));
         }
         let entry = self.table.find_entry(self.hasher.hash_one(id.0), |lease| lease.id == id);
-        entry.is_ok_and(|entry| entry.remove().0.loss(now).is_some())
+        let Ok(entry) = entry else { return false };
+        let (lease, _) = entry.remove();
+        if lease.is_renewing {
+            self.handovers.remove_ticket();
+        }
+        lease.loss(now).is_some()
     }
 
     /// Applies a confirmed renewal. Returns the ticket's key if that came too late, because a loss is final.
@@ -143,6 +151,9 @@ impl Leases {
         if let Some(lease) = self.get_mut(id) {
             lease.loss.get_or_insert(reason);
             lease.expires_at = lease.expires_at.min(now);
+            if mem::take(&mut lease.is_renewing) {
+                self.handovers.remove_ticket();
+            }
             self.watchers.take_ticket(id, &mut self.woken);
         }
     }

@@ -2,8 +2,8 @@
 
 use std::cell::Cell;
 use std::marker::PhantomData;
-use std::sync::Arc;
-use std::task::Poll;
+use std::sync::{Arc, mpsc};
+use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use loom::future::block_on;
@@ -13,10 +13,12 @@ use ticketing_proto::wire::{Acquire, Decoder, FromClient, Release, Reply, Reques
 
 use super::connect::TcpConnector;
 use super::driver::Driver;
+use super::handover::MovableDriver;
 use super::shared::{Handle, Shared};
 use super::start::start;
 use super::ticket::Acquiring;
 use super::watch::ended;
+use crate::runtime::BoxedTask;
 use crate::runtime::models::{Model, Script, check, poll_concurrently, run, set_server_script, spawn};
 
 const ADDRESS: &str = "127.0.0.1:1";
@@ -107,6 +109,63 @@ fn dropping_the_driver_wakes_pending_futures() {
         let dropping = spawn(move || drop(driver));
         let error = block_on(acquire(&handle)).expect_err("the driver has stopped");
         assert!(matches!(error, AcquireError::Closed), "{error}");
+        block_on(ended(handle));
+        dropping.join().expect("the thread does not panic");
+    });
+}
+
+/// Returns the first task of `driver`, and the task that takes it over.
+fn two_tasks(driver: impl Future<Output = ()> + Send + 'static) -> [BoxedTask; 2] {
+    let (queue, tasks) = mpsc::channel();
+    let spawner = Box::new(move |task| queue.send(task).expect("the receiver is alive"));
+    MovableDriver::spawn(Box::pin(driver), spawner).upgrade().expect("a task has the driver").hand_over();
+    [(); 2].map(|()| tasks.try_recv().expect("a task is spawned"))
+}
+
+/// The handover can come before, between, during or after the driver's polls. Both tasks must exit.
+#[test]
+fn a_handover_loses_no_wakeup() {
+    check(2, || {
+        let shared = shared();
+        let handle = Arc::new(Handle::new(Arc::clone(&shared)));
+        set_server_script(server());
+        let workers = two_tasks(driver(&shared).run()).map(|task| spawn(|| run(task)));
+        let ticket = block_on(acquire(&handle)).expect("the lock is free");
+        assert_eq!(block_on(ticket.release()), Ok(Released::Released));
+        drop(handle);
+        for worker in workers {
+            worker.join().expect("the thread does not panic");
+        }
+    });
+}
+
+/// The first task is never polled, like one that waits for a blocked worker.
+#[test]
+fn a_successor_runs_the_driver_of_a_stalled_task() {
+    check(2, || {
+        let shared = shared();
+        let handle = Arc::new(Handle::new(Arc::clone(&shared)));
+        set_server_script(server());
+        let [stalled, successor] = two_tasks(driver(&shared).run());
+        let worker = spawn(|| run(successor));
+        let ticket = block_on(acquire(&handle)).expect("the lock is free");
+        // The driver must survive the exit of its former task.
+        run(stalled);
+        assert_eq!(block_on(ticket.release()), Ok(Released::Released));
+        drop(handle);
+        worker.join().expect("the thread does not panic");
+    });
+}
+
+#[test]
+fn a_shutdown_during_a_handover_drops_the_driver() {
+    check(3, || {
+        let shared = shared();
+        let handle = Arc::new(Handle::new(Arc::clone(&shared)));
+        let [first, mut successor] = two_tasks(driver(&shared).run());
+        let dropping = spawn(move || drop(first));
+        let _ = successor.as_mut().poll(&mut Context::from_waker(Waker::noop()));
+        drop(successor);
         block_on(ended(handle));
         dropping.join().expect("the thread does not panic");
     });

@@ -34,6 +34,7 @@ pub(super) struct Warnings {
     pub(super) rejection: Limit,
     pub(super) renewal: Limit,
     pub(super) reload: Limit,
+    pub(super) handover: Limit,
 }
 
 impl Warnings {

@@ -35,6 +35,8 @@ pub struct Issued {
     pub slot: u16,
     /// `None` on the base protocol.
     pub request: Option<RequestId>,
+    /// The lease, if the broker renews it automatically.
+    pub renewed_lease: Option<Duration>,
 }
 
 /// The arguments of an acquire, within the protocol's limits.

@@ -237,6 +237,7 @@ impl Tickets {
             deadlines: ticket.deadlines(),
             slot: request.map_or(0, |(_, slot)| slot),
             request: request.map(|(request, _)| request),
+            renewed_lease: ticket.renewal.filter(|it| it.is_automatic).map(|it| it.lease.duration()),
         }
     }
 

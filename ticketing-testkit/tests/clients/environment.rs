@@ -22,7 +22,7 @@ on_each_adapter! {
     a_sign_of_another_server_forbids_only_the_default,
 }
 
-const IS_CHILD: &str = "IS_ENVIRONMENT_TEST";
+pub(crate) const IS_CHILD: &str = "IS_ENVIRONMENT_TEST";
 
 fn from_env(adapter: Adapter) -> ClientBuilder {
     match adapter {
@@ -49,7 +49,7 @@ fn run_in_child(adapter: Adapter) -> String {
 }
 
 /// Runs the current test in a process that has only `variables`. Returns its stderr.
-fn run_with(variables: &[(&str, &OsStr)]) -> String {
+pub(crate) fn run_with(variables: &[(&str, &OsStr)]) -> String {
     let output = Command::new(env::current_exe().unwrap())
         .args(["--exact", thread::current().name().unwrap()])
         .env_clear()
