@@ -42,7 +42,8 @@ pub(crate) struct OnceArgs {
 
     /// Run the command once in each PERIOD, such as 15m, 1d or 1w
     ///
-    /// For an interval trigger. PERIOD must not exceed the shortest gap between two triggers.
+    /// For an interval trigger. PERIOD must not exceed the shortest gap between two triggers. A PERIOD of
+    /// over an hour needs --zone.
     #[arg(long, value_name = "PERIOD", value_parser = period, help_heading = "Once")]
     once_per: Option<Duration>,
 
@@ -62,10 +63,10 @@ pub(crate) struct OnceArgs {
     #[arg(long, value_name = "DURATION", value_parser = expectation, requires = "job", help_heading = "Once")]
     expect_next: Option<Expectation>,
 
-    /// The scheduler's time zone [default: TZ, or the system's]
+    /// The job's time zone, the same on every host
     ///
-    /// An IANA name such as Europe/Berlin. Use the same one on every host. --schedule needs it unless the
-    /// local zone is UTC, or no zone changes the schedule.
+    /// An IANA name such as Europe/Berlin: the scheduler's zone for a cron trigger, and UTC for an interval.
+    /// A PERIOD of over an hour needs it, and so does every schedule that a zone changes.
     #[arg(long, value_name = "NAME", requires = "timed", conflicts_with = "once", help_heading = "Once")]
     zone: Option<String>,
 
@@ -135,7 +136,7 @@ impl OnceArgs {
         let options = self.options();
         let mut trigger = None;
         let job = if let Some(schedule) = &self.schedule {
-            let zone = zone::find(self.zone.as_deref(), schedule)?;
+            let zone = zone::of_schedule(schedule, self.zone.as_deref())?;
             let time = self.at.unwrap_or_else(SystemTime::now);
             let number = occurrence(schedule, &zone, time);
             trigger = Some(Trigger { schedule: schedule.clone(), zone, time });
@@ -150,6 +151,7 @@ impl OnceArgs {
             Err(error @ InvalidJob::ExpectNext(_)) => {
                 Err(Failure::usage(format_args!("--expect-next: {error}")))
             }
+            Err(InvalidJob::MissingZone) => Err(zone::missing("a period of over an hour")),
             Err(InvalidJob::ScheduledTime) if self.schedule.is_some() => Err(Failure::usage(
                 "--schedule: the occurrence is in the future, or not after 1970; check --at and this host's clock",
             )),

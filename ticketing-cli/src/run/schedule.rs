@@ -3,6 +3,7 @@
 //! `croner` parses the fields. Its search is not used, because it combines the two day fields, and treats daylight
 //! saving, like neither cron nor Kubernetes.
 
+use std::fmt;
 use std::iter::successors;
 use std::str::FromStr;
 
@@ -25,6 +26,8 @@ const SEARCHED_DAYS: usize = 41 * 366;
 /// A cron expression that occurs.
 #[derive(Clone, Debug)]
 pub(crate) struct Schedule {
+    /// The expression as it was given.
+    text: String,
     /// The times of day, in ascending order.
     times: Vec<Time>,
     days: Vec<u16>,
@@ -55,8 +58,8 @@ enum Pass {
 impl FromStr for Schedule {
     type Err = String;
 
-    fn from_str(text: &str) -> Result<Self, String> {
-        let text = normalize(text)?;
+    fn from_str(given: &str) -> Result<Self, String> {
+        let text = normalize(given)?;
         let cron =
             Cron::from_str(&text).map_err(|error| name_invalid_field(&text).unwrap_or(error.to_string()))?;
         let pattern = &cron.pattern;
@@ -76,6 +79,7 @@ impl FromStr for Schedule {
         let times_in =
             |hour: u16| minutes.iter().map(move |&minute| Time::constant(hour as i8, minute as i8, 0, 0));
         let mut schedule = Self {
+            text: given.to_owned(),
             times: pattern.hours.values().into_iter().flat_map(times_in).collect(),
             days: pattern.days.values(),
             months: pattern.months.values(),
@@ -92,6 +96,12 @@ impl FromStr for Schedule {
             schedule.certain_days = schedule.possible_days;
         }
         Ok(schedule)
+    }
+}
+
+impl fmt::Display for Schedule {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}", Escaped(&self.text))
     }
 }
 

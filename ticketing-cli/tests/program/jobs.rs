@@ -24,7 +24,7 @@ struct Jobs(AdminServer);
 /// Splits options at spaces, and turns each `_` into a space.
 fn command(address: &str, options: &str) -> Command {
     let mut run = ticketing("run");
-    run.env("TZ", "UTC").args(["-s", address]);
+    run.args(["-s", address]);
     run.args(options.split(' ').map(|option| option.replace('_', " "))).args(["k", "--"]);
     run
 }
@@ -133,8 +133,8 @@ fn each_unevenly_spaced_trigger_runs_once() {
     ] {
         let jobs = Jobs::start(&[]);
         for time in times.map(|time| second(&format!("2026-03-{time}Z"))) {
-            let hosts =
-                [-10, 600].map(|late| jobs.number(&format!("--schedule {schedule} --at {}", time + late)));
+            let hosts = [-10, 600]
+                .map(|late| jobs.number(&format!("--schedule {schedule} --zone UTC --at {}", time + late)));
             assert_eq!(hosts, [Some(time), None]);
         }
     }
@@ -161,7 +161,7 @@ fn occurrences_follow_both_dialects_and_daylight_saving() {
 #[test]
 fn a_failed_job_that_is_run_again_in_the_morning_does_not_skip_the_evening() {
     let jobs = Jobs::start(&[]);
-    let at = |time: &str| format!("--schedule 0_23_*_*_* --at 2026-03-{time}:00Z");
+    let at = |time: &str| format!("--schedule 0_23_*_*_* --zone UTC --at 2026-03-{time}:00Z");
     assert_eq!(jobs.run(&at("02T23:00"), "exit 3").status.code(), Some(3));
     assert_eq!(jobs.number(&at("03T08:00")), Some(second("2026-03-02T23:00Z")));
     assert_eq!(jobs.number(&at("03T23:00")), Some(second("2026-03-03T23:00Z")));
@@ -217,7 +217,9 @@ fn only_an_exact_repeat_is_silent() {
 
 #[test]
 fn failures_are_counted_until_a_success() {
-    for options in ["--once 7", "--once-per 1h --at 1772445600", "--schedule @hourly --at 1772445600"] {
+    for options in
+        ["--once 7", "--once-per 1h --at 1772445600", "--schedule @hourly --zone UTC --at 1772445600"]
+    {
         let jobs = Jobs::start(&[]);
         assert_eq!(stderr(&jobs.run(options, "exit 3")), "");
         assert_eq!(jobs.summary(), json!(["failed", 0, 1, "exit code 3"]));
@@ -290,7 +292,7 @@ fn an_at_most_once_run_ends_as_failed_ok_or_interrupted() {
 #[test]
 fn a_first_run_that_dies_is_interrupted_and_has_a_due_time() {
     let jobs = Jobs::start(&[]);
-    let run = jobs.spawn("--schedule @daily");
+    let run = jobs.spawn("--schedule @daily --zone UTC");
     assert_eq!((&jobs.entry()["state"], &jobs.entry()["problem"]), (&json!("running"), &Value::Null));
     jobs.interrupt(&run);
     eventually("the job is interrupted", || jobs.entry()["state"] == "interrupted");
@@ -306,7 +308,7 @@ fn a_trigger_long_after_its_record_is_not_skipped_in_silence() {
     let trigger = Timestamp::now().as_second() + 3600;
     // Its occurrence is in a later month, so it cannot come between the two triggers.
     let month = Timestamp::now().in_tz("UTC").unwrap().month() % 12 + 1;
-    let schedule = format!("--schedule 0_0_15_{month}_*");
+    let schedule = format!("--schedule 0_0_15_{month}_* --zone UTC");
     assert_exit(&jobs.run(&schedule, "true"), 0, "long after its occurrence");
     assert_eq!(jobs.number(&schedule), None);
     let output = jobs.run(&format!("{schedule} --at {trigger}"), "false");
@@ -321,7 +323,7 @@ fn a_trigger_long_after_its_occurrence_names_the_zone_unless_that_is_expected() 
     let now = Timestamp::now();
     let hour = (now.in_tz("Asia/Tokyo").unwrap().hour() + 18) % 24;
     let schedule = format!("--schedule 0_{hour}_*_*_* --zone Asia/Tokyo");
-    let run = |options: &str| jobs.command(options).env("TZ", "Asia/Tokyo").arg("false").output().unwrap();
+    let run = |options: &str| jobs.command(options).arg("false").output().unwrap();
     let output = run(&schedule);
     for text in [&format!("{hour:02}:00 in the zone Asia/Tokyo"), "--zone", "--at or --expect-next"] {
         assert_exit(&output, 1, text);
@@ -337,7 +339,8 @@ fn a_due_run_is_silent_after_a_random_delay_but_not_in_the_next_zone() {
     let jobs = Jobs::start(&[]);
     for (minutes, warns) in [(12, false), (55, false), (59, true), (60, true)] {
         let occurrence = Timestamp::from_second(Timestamp::now().as_second() - minutes * 60).unwrap();
-        let output = jobs.run(&format!("--schedule {}", occurrence.strftime("%M_%H_*_*_*")), "false");
+        let output =
+            jobs.run(&format!("--schedule {} --zone UTC", occurrence.strftime("%M_%H_*_*_*")), "false");
         assert_eq!(
             (output.status.code(), !output.stderr.is_empty()),
             (Some(1), warns),
@@ -353,7 +356,7 @@ fn a_skipped_run_warns_from_59_minutes_after_its_occurrence_unless_that_is_expec
     let export = json!({"checkpoints": [{"key": "k", "number": midnight, "time": midnight + 300}]});
     let export = jobs.0.evidence.write("export", export.to_string());
     assert_exit(&jobs.0.run(&["checkpoints", "import", &export]), 0, "");
-    let at = |time: &str| format!("--schedule @daily --at 2026-03-02T{time}Z");
+    let at = |time: &str| format!("--schedule @daily --zone UTC --at 2026-03-02T{time}Z");
     assert_eq!(jobs.number(&at("00:58:59")), None);
     assert_exit(&jobs.run(&at("00:59:00"), "false"), 0, "pass --force");
     for expectation in ["26h", "never"] {
@@ -367,7 +370,7 @@ fn a_job_that_shares_its_key_with_a_more_frequent_one_warns() {
     // The frequent job's due time follows the clock, so the rare one's next occurrence must be far from now.
     let start = Timestamp::now().in_tz("UTC").unwrap().start_of_day().unwrap();
     let at = format!("--at {}", start.timestamp());
-    let yearly = format!("--schedule 0_0_{}_{}_* {at}", start.day(), start.month());
+    let yearly = format!("--schedule 0_0_{}_{}_* --zone UTC {at}", start.day(), start.month());
     let frequent = format!("--schedule */5_*_*_*_* {at}");
     assert!(jobs.number(&frequent).is_some());
     assert_eq!(jobs.number(&frequent), None);
@@ -435,51 +438,57 @@ fn the_guard_records_the_success_of_a_killed_run_with_its_due_time() {
     assert_eq!(jobs.summary(), json!(["ok", 2, null, null]));
     assert_eq!(jobs.entry()["due"], Value::Null);
 
-    jobs.signal_after_success("--schedule @daily --at 1772409600", Signal::SIGKILL);
+    jobs.signal_after_success("--schedule @daily --zone UTC --at 1772409600", Signal::SIGKILL);
     assert_eq!(jobs.summary(), json!(["ok", 1_772_409_600, null, null]));
     assert_eq!(jobs.entry()["due"].as_i64().unwrap() % 86_400, 3600);
 }
 
 #[test]
-fn cron_tz_needs_an_explicit_zone_unless_it_is_the_local_one() {
-    let jobs = Jobs::start(&[]);
-    let run =
-        |zone: &str, options: &str| jobs.command(options).env("CRON_TZ", zone).arg("true").output().unwrap();
-    assert_exit(&run("Asia/Tokyo", "--schedule @daily"), 64, "--zone");
-    assert_exit(&run("UTC", "--schedule @daily"), 0, "");
-    assert_exit(&run("Etc/UTC", "--schedule @daily"), 0, "");
-    assert_exit(&run("Asia/Tokyo", "--schedule */5_*_*_*_*"), 64, "CRON_TZ");
-    assert_exit(&run("Asia/Tokyo", "--schedule @daily --zone Asia/Tokyo"), 0, "");
-}
-
-#[test]
-fn a_schedule_needs_a_zone_unless_the_local_one_is_utc_or_none_changes_it() {
+fn a_schedule_that_a_zone_changes_needs_one_on_every_host() {
     let jobs = Jobs::start(&[]);
     let run = |tz: &str, schedule: &str| {
         jobs.command(&format!("--schedule {schedule} -q")).env("TZ", tz).arg("false").output().unwrap()
     };
-    let output = run("Europe/Berlin", "30_4_*_*_*");
-    assert_exit(&output, 64, "the local zone is Europe/Berlin");
     assert_exit(
-        &output,
+        &run("UTC", "30_4_*_*_*"),
         64,
-        "add `--zone Europe/Berlin`, and put the same --zone on every host, also those on UTC",
+        "the schedule `30 4 * * *` needs a time zone: pass --zone, the same on every host. An existing job keeps its \
+         numbers only with the zone that its hosts have used. For a new job, use the scheduler's zone for a cron \
+         trigger, and UTC for an interval",
     );
     // Some zones are 30 or 45 minutes off, and cron repeats only a wildcard's times when the clock is set back.
     for schedule in [
         "@hourly",
         "*/10_*_*_*_*",
+        "*/30_*_*_*_*",
         "*/5_9-17_*_*_*",
         "*_*_*_*_1-5",
         "*_*_1_*_*",
         "*_*_*_1_*",
         "0-59_0-23_*_*_*",
     ] {
-        assert_exit(&run("Europe/London", schedule), 64, "needs --zone");
-        assert_exit(&run("Etc/UTC", schedule), 1, "");
+        for tz in ["Europe/London", "UTC"] {
+            assert_exit(&run(tz, schedule), 64, "needs a time zone");
+        }
     }
-    for schedule in ["*_*_*_*_*", "*/5_*_*_*_*", "7,22,37,52_*_*_*_0-6"] {
+    assert_eq!(jobs.entry(), Value::Null);
+    for schedule in ["*_*_*_*_*", "*/5_*_*_*_*", "*/15_*_*_*_*", "7,22,37,52_*_*_*_0-6"] {
         assert_exit(&run("Asia/Kathmandu", schedule), 1, "");
+    }
+}
+
+/// Version 0.2.0 recorded these numbers without `--zone`, on hosts in UTC and in Asia/Kathmandu.
+#[test]
+fn a_schedule_keeps_the_numbers_that_it_had_with_the_local_zone() {
+    for (schedule, at, recorded, interval) in [
+        ("30_4_*_*_* --zone UTC", "2026-03-29T23:30Z", 1_774_758_600, 86_400),
+        ("*/15_*_*_*_*", "2026-03-29T23:40Z", 1_774_827_000, 900),
+    ] {
+        let jobs = Jobs::start(&[]);
+        jobs.number(&format!("--once {recorded}"));
+        let trigger = |time| jobs.number(&format!("--schedule {schedule} --at {time}"));
+        assert_eq!(trigger(second(at)), None);
+        assert_eq!(trigger(second(at) + interval), Some(recorded + interval));
     }
 }
 
@@ -599,19 +608,19 @@ fn a_job_that_stops_becomes_overdue() {
 fn a_schedule_stores_a_due_time_unless_told_otherwise() {
     let jobs = Jobs::start(&[]);
     let before = Timestamp::now().as_second();
-    jobs.run("--schedule @daily --wait 90 --max-hold 2h", "false");
+    jobs.run("--schedule @daily --zone UTC --wait 90 --max-hold 2h", "false");
     let due = jobs.entry()["due"].as_i64().unwrap();
     assert!(due % 86_400 == 7290 && due > before && due < before + 2 * 86_400, "{due}");
     jobs.forget();
-    jobs.number("--schedule @daily --at 1772445600 --at-most-once");
+    jobs.number("--schedule @daily --zone UTC --at 1772445600 --at-most-once");
     assert_eq!(jobs.entry()["due"].as_i64().unwrap() % 86_400, 3600);
-    jobs.number("--schedule @daily --expect-next never");
+    jobs.number("--schedule @daily --zone UTC --expect-next never");
     assert_eq!(jobs.entry()["due"], Value::Null);
 }
 
 #[test]
 fn an_older_server_runs_jobs_without_results_unless_a_due_time_is_required() {
-    for (options, script, code) in [("--schedule @daily", "true", 0), ("--once 1", "exit 3", 3)] {
+    for (options, script, code) in [("--schedule @daily --zone UTC", "true", 0), ("--once 1", "exit 3", 3)] {
         let server = JobServer::start(|_, _| Answer::Confirm);
         let output = command(&server.address(), options).args(["sh", "-c", script]).output().unwrap();
         assert!(output.status.code() == Some(code) && !stderr(&output).contains("record"), "{output:?}");
@@ -632,7 +641,7 @@ fn the_conflict_code_does_not_cover_a_job_that_runs_nowhere() {
             .status
             .success()
     );
-    assert_exit(&jobs.run("--schedule @daily -E 0", "true"), 75, "busy");
+    assert_exit(&jobs.run("--schedule @daily --zone UTC -E 0", "true"), 75, "busy");
     assert_exit(&jobs.run("-n -E 0", "true"), 0, "busy");
 
     let jobs = Jobs::start(&[]);
@@ -673,81 +682,49 @@ fn a_timeout_that_names_no_holder_is_not_running_elsewhere() {
 }
 
 #[test]
-fn every_form_of_tz_is_honoured_or_refused() {
+fn the_zone_variables_of_the_host_are_ignored() {
     let jobs = Jobs::start(&[]);
-    let files = &jobs.0.evidence;
-    let file = files.write("zone", tokyo());
-    let run = |tz: &str, options: &str| {
-        let mut run = jobs.command(&format!("{options} --at 2026-03-02T20:00:00Z --report -"));
-        run.env("TZ", tz).arg("false").output().unwrap()
-    };
-    let number =
-        |tz, options| serde_json::from_slice::<Value>(&run(tz, options).stdout).unwrap()["number"].take();
-    for tz in ["Asia/Tokyo", ":Asia/Tokyo", "JST-9", "<+09>-9", "/usr/share/zoneinfo/Asia/Tokyo", &file] {
-        assert_exit(&run(tz, "--schedule @daily"), 64, "UTC+09:00");
-        assert_eq!(number(tz, "--once-per 1d"), second("2026-03-03T00:00Z"), "{tz}");
-    }
-    for tz in ["", "UTC", ":UTC", "UTC0", "Etc/UTC"] {
-        assert_eq!(number(tz, "--schedule @daily"), second("2026-03-02T00:00Z"), "{tz}");
-    }
-    let damaged = files.write("damaged", "TZif");
-    for tz in ["Mars/Olympus", "JST", "CET-1CEST", "Etc/Unknown", "/no/such/zone", &damaged] {
-        for options in ["--schedule @daily", "--once-per 1d"] {
-            assert_exit(&run(tz, options), 64, "unknown time zone");
-        }
-        for options in ["--schedule @daily --zone UTC", "--once-per 1h"] {
-            assert_eq!(run(tz, options).status.code(), Some(1), "{tz} {options}");
+    for (options, number) in [
+        ("--schedule @daily --zone UTC", "2026-03-02T00:00Z"),
+        ("--schedule */5_*_*_*_*", "2026-03-02T20:00Z"),
+        ("--once-per 1d --zone UTC", "2026-03-02T00:00Z"),
+        ("--once-per 1h", "2026-03-02T20:00Z"),
+    ] {
+        for zone in ["Asia/Tokyo", "Mars/Olympus"] {
+            let mut run = jobs.command(&format!("{options} --at 2026-03-02T20:00:00Z"));
+            run.env("TZ", zone).env("CRON_TZ", zone).args(["sh", "-c", "printf $TICKETING_NUMBER; false"]);
+            assert_eq!(stdout(&run.output().unwrap()), second(number).to_string(), "{options} in {zone}");
         }
     }
 }
 
 #[test]
-#[ignore = "needs root, for a mount namespace"]
-fn the_system_zone_is_the_content_of_its_file_and_needs_no_tzdata() {
+fn zone_names_come_from_the_hosts_database_except_those_of_utc() {
     let jobs = Jobs::start(&[]);
-    let run = |setup: &str, options: &str| {
-        let job = jobs.command(&format!("{options} --at 2026-03-02T20:00:00Z"));
-        let script =
-            format!("mount -t tmpfs tmpfs /etc && mount -t tmpfs tmpfs /usr/share && {setup} && \"$@\"");
-        let mut unshare = Command::new("unshare");
-        unshare.env_remove("TZ").args(["--mount", "sh", "-c", &script, "sh"]);
-        unshare.arg(job.get_program()).args(job.get_args()).args([
-            "sh",
-            "-c",
-            "printf $TICKETING_NUMBER; false",
-        ]);
-        unshare.output().unwrap()
+    let run = |database: &Evidence, zone: &str| {
+        let mut run = jobs.command(&format!("--once-per 1d --zone {zone} --at 2026-03-02T20:00:00Z"));
+        run.env("TZDIR", database.path("")).args(["sh", "-c", "printf $TICKETING_NUMBER; false"]);
+        run.output().unwrap()
     };
-    for setup in ["echo damaged > /etc/localtime", "ln -s /no/such/zone /etc/localtime"] {
-        for options in ["--schedule @daily", "--once-per 1d"] {
-            assert_exit(&run(setup, options), 64, "/etc/localtime");
-        }
-    }
-    assert_eq!(stdout(&run("true", "--schedule @daily")), second("2026-03-02T00:00Z").to_string());
-    for setup in ["export TZ=Asia/Tokyo", "ln -s /usr/share/zoneinfo/Asia/Tokyo /etc/localtime"] {
-        assert_exit(&run(setup, "--schedule @daily"), 64, "--zone Asia/Tokyo");
-        assert_eq!(stdout(&run(setup, "--once-per 1d")), second("2026-03-03T00:00Z").to_string(), "{setup}");
-    }
     // Docker's mount of /etc/localtime follows the link, and covers the file of UTC.
-    let tokyo = jobs.0.evidence.write("tokyo", tokyo());
-    for name in ["UTC", "Etc/UTC"] {
-        let mounted = format!(
-            "mkdir -p /usr/share/zoneinfo/Etc && ln -s /usr/share/zoneinfo/{name} /etc/localtime && \
-             cp {tokyo} /usr/share/zoneinfo/{name}"
-        );
-        for (variable, zone, day) in [
-            ("true", "", "03"),
-            ("export TZ=:/etc/localtime", "", "03"),
-            ("export TZ=Etc/UTC", "", "02"),
-            ("true", " --zone UTC", "02"),
-            ("true", " --zone Etc/UTC", "02"),
-        ] {
-            let output = run(&format!("{mounted} && {variable}"), &format!("--once-per 1d{zone}"));
-            let number = second(&format!("2026-03-{day}T00:00Z"));
-            assert_eq!(stdout(&output), number.to_string(), "{name} {variable} {zone}");
-        }
-        assert_exit(&run(&mounted, "--schedule @daily"), 64, "the local zone is JST, UTC+09:00");
-    }
+    let covered = Evidence::new();
+    covered.write("Zulu", tokyo());
+    covered.write("Japan", tokyo());
+    assert_eq!(stdout(&run(&covered, "Zulu")), second("2026-03-02T00:00Z").to_string());
+    assert_eq!(stdout(&run(&covered, "Japan")), second("2026-03-03T00:00Z").to_string());
+    assert_exit(&run(&covered, "US/Eastern"), 64, "tzdata-legacy");
+}
+
+#[test]
+#[ignore = "needs root, for a mount namespace"]
+fn a_named_zone_needs_no_tzdata() {
+    let jobs = Jobs::start(&[]);
+    let job = jobs.command("--once-per 1d --zone Asia/Tokyo --at 2026-03-02T20:00:00Z");
+    let mut unshare = Command::new("unshare");
+    let script = "mount -t tmpfs tmpfs /etc && mount -t tmpfs tmpfs /usr/share && \"$@\"";
+    unshare.args(["--mount", "sh", "-c", script, "sh"]).arg(job.get_program()).args(job.get_args());
+    let output = unshare.args(["sh", "-c", "printf $TICKETING_NUMBER"]).output().unwrap();
+    assert_eq!(stdout(&output), second("2026-03-03T00:00Z").to_string());
 }
 
 #[test]
@@ -768,8 +745,8 @@ fn invalid_schedules_and_due_times_are_rejected() {
         ("--schedule 0_0_*_*_5#2", "do not support"),
         ("--schedule TZ=UTC_0_0_*_*_*", "use --zone"),
         ("--schedule @daily --zone Mars/Olympus", "unknown time zone"),
-        ("--schedule @daily --at 9999-01-01T00:00:00Z", "check --at"),
-        ("--schedule @daily --at 5", "check --at"),
+        ("--schedule @daily --zone UTC --at 9999-01-01T00:00:00Z", "check --at"),
+        ("--schedule @daily --zone UTC --at 5", "check --at"),
         ("--schedule @daily --once 1", "cannot be used with"),
         ("--schedule @daily --once-per 1d", "cannot be used with"),
         ("--schedule @daily --shared", "cannot be used with"),

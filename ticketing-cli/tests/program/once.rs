@@ -156,20 +156,50 @@ fn five_hosts_that_start_an_hourly_job_up_to_10_minutes_late_run_it_once() {
 }
 
 #[test]
-fn long_periods_follow_the_zone_which_defaults_to_tz() {
-    let files = Evidence::new();
-    let server = durable(&files, &[]);
-    // This Sunday evening is already Monday 2026-03-02 in Tokyo.
-    let weekly = "--once-per 1w --at 2026-03-01T20:00:00Z";
-    let in_tokyo = |options: &str| {
-        let mut run = server.run(&arguments(options, "printf $TICKETING_NUMBER"));
-        stdout(&run.env("TZ", "Asia/Tokyo").output().expect("it starts"))
-    };
-    assert_eq!(in_tokyo(&format!("{weekly} --zone UTC")), "1771804800");
-    assert_eq!(in_tokyo(weekly), "1772409600");
-    let output =
-        server.run(&arguments(weekly, "true")).env("TZ", "Mars/Olympus").output().expect("it starts");
-    assert_exit(&output, 64, "unknown time zone \"Mars/Olympus\"");
+fn a_period_of_over_an_hour_needs_a_zone() {
+    let server = JobServer::start(|_, _| Answer::Confirm);
+    for period in ["3601", "2h", "1d", "1w"] {
+        assert_exit(
+            &run_at(&server.address(), &format!("--once-per {period}"), "true"),
+            64,
+            "a period of over an hour needs a time zone: pass --zone, the same on every host. An existing job keeps \
+             its numbers only with the zone that its hosts have used. For a new job, use the scheduler's zone for a \
+             cron trigger, and UTC for an interval",
+        );
+    }
+    // The server accepts only one connection.
+    assert!(run_at(&server.address(), "--once-per 1h", "true").status.success());
+}
+
+/// Version 0.2.0 recorded these numbers at 2026-03-29T23:30:00Z without `--zone`, on hosts in these zones.
+#[test]
+fn the_zone_of_the_hosts_keeps_the_numbers_of_their_local_zone() {
+    const TRIGGER: u64 = 1_774_827_000;
+    for (zone, numbers) in [
+        ("Europe/Berlin", [1_774_828_800, 1_774_828_800, 1_774_828_800]),
+        ("America/Los_Angeles", [1_774_800_000, 1_774_742_400, 1_774_224_000]),
+        ("Asia/Kathmandu", [1_774_843_200, 1_774_828_800, 1_774_828_800]),
+        ("UTC", [1_774_821_600, 1_774_742_400, 1_774_224_000]),
+    ] {
+        for (period, recorded) in [7200, 86_400, 604_800].into_iter().zip(numbers) {
+            let files = Evidence::new();
+            let server = durable(&files, &[]);
+            number(&server, &format!("--once {recorded}"));
+            let trigger = |time| number(&server, &format!("--once-per {period} --zone {zone} --at {time}"));
+            assert_eq!(trigger(TRIGGER), "", "{zone} {period}");
+
+            let client = Client::builder(Adapter::Tokio).address(server.address()).build().unwrap();
+            let options = OnceOptions::default().zone(zone).at(UNIX_EPOCH + Duration::from_secs(TRIGGER));
+            let work = async |_: &_, _| Ok::<_, Infallible>(());
+            let outcome = block_on(client.once_per("k", Duration::from_secs(period), &options, work));
+            assert!(
+                matches!(outcome, Ok(OnceOutcome::AlreadyDone { number, .. }) if number == recorded),
+                "{zone} {period}: {outcome:?}"
+            );
+
+            assert_eq!(trigger(TRIGGER + period), (recorded + period).to_string(), "{zone} {period}");
+        }
+    }
 }
 
 #[test]
@@ -177,7 +207,7 @@ fn a_number_in_the_future_is_an_error_that_names_its_host() {
     let files = Evidence::new();
     let server = durable(&files, &[]);
     number(&server, "--once 99999999999 --label fast-clock");
-    let (report, messages) = report(&server.address(), "--once-per 1d", "true");
+    let (report, messages) = report(&server.address(), "--once-per 1d --zone UTC", "true");
     assert_eq!(summary(&report), json!([null, 84, null]));
     assert!(
         messages.contains("fast-clock") && messages.contains("`ticketing checkpoints forget k`"),
@@ -244,7 +274,7 @@ fn invalid_options_are_rejected_before_anything_is_sent() {
         ("--once-per 1.5", "whole number of seconds"),
         ("--once-per 1M", "months differ"),
         ("--once-per 1d --zone Mars/Olympus", "unknown time zone"),
-        ("--once-per 1d --at 9999-01-01T00:00:00Z", "scheduled time"),
+        ("--once-per 1d --zone UTC --at 9999-01-01T00:00:00Z", "scheduled time"),
         ("--once-per 1d --at tomorrow", "RFC 3339"),
         ("--once-per 1d --at 20261201", "looks like a date"),
         ("--once 1 --once-per 1d", "cannot be used with"),

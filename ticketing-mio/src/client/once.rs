@@ -30,9 +30,9 @@ impl Client {
 
     /// Like [`once`](Self::once), with the start of the current `period` as the number (`ON-5`). The work receives it.
     ///
-    /// The period is a whole number of seconds. Periods of up to an hour follow UTC. Longer ones follow the wall clock
-    /// of the [zone](OnceOptions::zone), and weeks start on Monday. A call up to 1 s early belongs to the coming
-    /// period.
+    /// The period is a whole number of seconds. Periods of up to an hour follow UTC. Longer ones need a
+    /// [zone](OnceOptions::zone) and follow its wall clock. Weeks start on Monday. A call up to 1 s early belongs to
+    /// the coming period.
     ///
     /// # Errors
     /// Fails like `once`, and with [`OnceError::ClockAhead`] if the recorded number is in the future.

@@ -192,6 +192,7 @@ fn invalid_jobs_send_nothing() {
         (once_per(Duration::ZERO, plain()), InvalidJob::Period(Duration::ZERO)),
         (once_per(minute / 40, plain()), InvalidJob::Period(minute / 40)),
         (once_per(Duration::from_secs(u64::MAX), plain()), InvalidJob::Period(Duration::from_secs(u64::MAX))),
+        (once_per(Duration::from_secs(3601), plain()), InvalidJob::MissingZone),
         (once_per(minute, plain().zone("Mars/Olympus")), InvalidJob::Zone("Mars/Olympus".into())),
         (once_per(minute, plain().at(SystemTime::now() + 10 * minute)), InvalidJob::ScheduledTime),
         (once_per(minute, plain().at(UNIX_EPOCH - minute)), InvalidJob::ScheduledTime),

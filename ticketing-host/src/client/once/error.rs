@@ -18,11 +18,15 @@ pub enum InvalidJob {
     /// The period is 0, has a fraction of a second, or is longer than 50 years.
     #[error("the period is {0:?}; use a whole number of seconds, from 1 s to 50 years")]
     Period(Duration),
-    /// The zone, the `TZ` variable or `/etc/localtime` is not in the time zone database.
+    /// The zone is not in the time zone database.
     #[error(
-        "unknown time zone {0:?}; use an IANA name such as Europe/Berlin, and check that tzdata is installed"
+        "unknown time zone {0:?}; use an IANA name such as Europe/Berlin, and check that tzdata is installed, and \
+         tzdata-legacy for an old name such as US/Eastern"
     )]
     Zone(String),
+    /// The period is longer than an hour, and the options have no [zone](super::OnceOptions::zone) (`ON-5`).
+    #[error("{}", missing_zone_message("a period of over an hour", "OnceOptions::zone"))]
+    MissingZone,
     /// The scheduled time has no number, or one that would be [`OnceError::ClockAhead`] (`ON-6`).
     #[error(
         "the scheduled time is not after 1970, or its period starts more than a period and 60 s from now; \
@@ -35,6 +39,16 @@ pub enum InvalidJob {
     /// The time until the next expected success is 0, has a fraction of a second, or is longer than 50 years.
     #[error("the next success is expected in {0:?}; use a whole number of seconds, from 1 s to 50 years")]
     ExpectNext(Duration),
+}
+
+/// Returns the error message for a `subject` whose numbers depend on the zone that `option` names.
+#[must_use]
+pub fn missing_zone_message(subject: &str, option: &str) -> String {
+    format!(
+        "{subject} needs a time zone: pass {option}, the same on every host. An existing job keeps its numbers only \
+         with the zone that its hosts have used. For a new job, use the scheduler's zone for a cron trigger, and UTC \
+         for an interval"
+    )
 }
 
 /// The reason that `once` or `once_per` failed. `E` is the error type of the work.

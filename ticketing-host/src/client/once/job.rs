@@ -64,7 +64,7 @@ impl Job {
     /// Creates the run of the current period, or of the scheduled time's.
     ///
     /// # Errors
-    /// Fails if the period, the zone or the scheduled time is invalid.
+    /// Fails if the period, the zone or the scheduled time is invalid, or if the period needs a zone and has none.
     pub fn periodic(length: Duration, options: &OnceOptions) -> Result<Self, InvalidJob> {
         let period = Period::new(length, options.zone.as_deref())?;
         let time = options.at.map_or(Some(Timestamp::now()), |at| at.try_into().ok());

@@ -6,7 +6,7 @@ use jiff::Timestamp;
 use jiff::tz::TimeZone;
 
 use super::error::InvalidJob;
-use super::zone::scheduler_zone;
+use super::zone::named_zone;
 
 const HOUR: Duration = Duration::from_secs(3600);
 const WEEK: i64 = 7 * 86_400;
@@ -30,12 +30,8 @@ impl Period {
         if length.is_zero() || length.subsec_nanos() > 0 || length > MAX_LENGTH {
             return Err(InvalidJob::Period(length));
         }
-        let named = zone.map(|name| scheduler_zone(Some(name)));
-        let zone = match named.transpose()? {
-            _ if length <= HOUR => TimeZone::UTC,
-            Some(zone) => zone,
-            None => scheduler_zone(None)?,
-        };
+        let named = zone.map(named_zone).transpose()?;
+        let zone = if length <= HOUR { TimeZone::UTC } else { named.ok_or(InvalidJob::MissingZone)? };
         Ok(Self { seconds: length.as_secs() as i64, margin: MAX_MARGIN.min(length / 10), zone })
     }
 
@@ -73,6 +69,9 @@ mod tests {
             let now = Timestamp::from_millisecond(millis as i64).unwrap();
             assert_eq!(period.number(now), Some(number), "{line}");
             assert_eq!(period.highest(now), highest as i64, "{line}");
+            let without_zone = Period::new(Duration::from_secs(length), None).map(|it| it.number(now));
+            let expected = if length <= 3600 { Ok(Some(number)) } else { Err(InvalidJob::MissingZone) };
+            assert_eq!(without_zone, expected, "{line}");
         }
     }
 }
