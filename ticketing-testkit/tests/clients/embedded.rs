@@ -8,8 +8,8 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use ticketing_mio::{
-    AcquireError, AcquireOptions, Client, ClientBuilder, EmbeddedClient, LockOptions, Loss, ReleaseError,
-    Released, Secret, Server, ServerConfig, fresh_tokens,
+    AcquireError, AcquireOptions, Cancelled, Client, ClientBuilder, EmbeddedClient, LockOptions, Loss,
+    ReleaseError, Released, Secret, Server, ServerConfig, fresh_tokens,
 };
 
 use ticketing_testkit::own_loop::Loop;
@@ -161,6 +161,22 @@ fn an_invalid_embedding_is_rejected() {
     assert_eq!(embed(one(), 5..6), "2 mio tokens are needed, and the range has 1");
     assert_eq!(embed(one().addresses(["b:1", "c:1"]), 5..7), "3 mio tokens are needed, and the range has 2");
     assert!(embed(ClientBuilder::new(), 5..7).contains("no address is configured"));
+}
+
+#[test]
+fn the_loop_frees_a_detached_lock_by_its_request_id() {
+    let mut event_loop = ClientLoop(Loop::start());
+    let (client, mut connections) = event_loop.client(&server());
+    let options = LockOptions::from(OPTIONS).lease(Duration::from_secs(250)).auto_renew();
+    let mut acquiring = client.begin_with(&["k"], &options);
+    let ticket = event_loop.until(&mut connections, || acquiring.claim()).unwrap();
+    let request_id = ticket.request_id().unwrap();
+    ticket.detach();
+
+    let mut cancelling = client.begin_cancel(request_id);
+    assert_eq!(event_loop.until(&mut connections, || cancelling.claim()), Ok(Cancelled::Hold));
+    let mut acquiring = client.begin_with(&["k"], &options);
+    drop(event_loop.until(&mut connections, || acquiring.claim()).unwrap());
 }
 
 #[test]
