@@ -82,7 +82,7 @@ pub use absent::{ClientTls, ServerTls};
 use alloc::borrow::Cow;
 
 /// The result of decrypting input.
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub(crate) struct Opening<'a> {
     pub(crate) plain: Cow<'a, [u8]>,
     /// Set if the stream ends after `plain`.

@@ -511,7 +511,8 @@ fn debug_output_shows_neither_peer_bytes_nor_the_nonce() {
     let mut node = Node::new();
     let mut peer = node.accept();
     node.receive(&mut peer, b"secret-line");
-    let shown = format!("{peer:?}");
+    let opened = peer.open(b"secret-line");
+    let shown = format!("{peer:?} {opened:?}");
     assert!(shown.contains("Handshake"), "{shown}");
     assert!(!shown.contains("115, 101") && !shown.contains("AAAA") && !shown.contains("[0"), "{shown}");
 }

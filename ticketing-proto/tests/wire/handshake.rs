@@ -10,6 +10,14 @@ fn feed(decoder: &mut LineDecoder, mut piece: &[u8]) -> Result<Option<Vec<u8>>, 
 }
 
 #[test]
+fn debug_output_omits_the_buffered_response() {
+    let mut decoder = LineDecoder::new();
+    assert_eq!(feed(&mut decoder, b"zzzz"), Ok(None));
+    let text = format!("{decoder:?}");
+    assert!(!text.contains("zzzz") && !text.contains(&b'z'.to_string()), "{text}");
+}
+
+#[test]
 fn line_is_rejected_at_byte_193_without_waiting_for_lf() {
     for (len, fits) in [(0, true), (191, true), (192, true), (193, false)] {
         let text = vec![b'A'; len];

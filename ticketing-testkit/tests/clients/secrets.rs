@@ -1,10 +1,11 @@
-//! Rotated and revoked secrets on every adapter, against a real server.
+//! Rotated, revoked and hidden secrets on every adapter, against a real server.
 
 use std::time::Duration;
 use std::{fs, thread};
 
 use tempfile::NamedTempFile;
 use ticketing_proto::client::{AcquireError, CallError, LockOptions, Loss};
+use ticketing_proto::id::RequestId;
 use ticketing_proto::server::{Credential, Credentials};
 use ticketing_proto::wire::auth::Secret;
 use ticketing_testkit::adapter::Adapter;
@@ -18,6 +19,7 @@ on_each_adapter! {
     async
     a_holder_follows_the_rotation_of_its_secret_file,
     a_revoked_secret_is_reported_as_the_cause,
+    debug_output_shows_neither_the_secret_nor_a_request_id,
 }
 
 fn only(secret: &str) -> Credentials {
@@ -66,4 +68,22 @@ async fn a_revoked_secret_is_reported_as_the_cause(adapter: Adapter) {
     server.handle.reload_credentials(None, Secret::default(), Some(only("new")));
     assert_eq!(soon(waiter).await.unwrap_err(), AcquireError::Auth);
     assert_eq!((soon(ticket.lost()).await, ticket.renewal_error()), (Loss::Expired, Some(CallError::Auth)));
+}
+
+async fn debug_output_shows_neither_the_secret_nor_a_request_id(adapter: Adapter) {
+    const SECRET: &str = "zzzzzzzz";
+    let config = config().with_credentials(only(SECRET));
+    let mut text = format!("{config:?}");
+    let server = thread::spawn(move || Running::with(adapter, config)).join().unwrap();
+    let builder = Client::builder(adapter).address(server.address().to_string());
+    let builder = builder.secret(Secret::new(SECRET.as_bytes()));
+    text += &format!("{builder:?}");
+    let client = builder.build().unwrap();
+    let options = renewed(200).request_id(RequestId::from_bytes([b'z'; 16]).unwrap());
+    let ticket = soon(client.acquire_with(&["k"], &options)).await.unwrap();
+    text +=
+        &format!("{:?}", (&server.handle, &client, &options, &ticket, ticket.request_id(), ticket.renew()));
+    for shown in [SECRET, "122, 122", "7a7a"] {
+        assert!(!text.contains(shown), "{text}");
+    }
 }
