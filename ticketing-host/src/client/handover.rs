@@ -34,14 +34,17 @@ pub(super) struct Handovers {
 }
 
 impl Handovers {
-    /// Counts a ticket that renews this `lease`.
-    pub(super) fn add_ticket(&mut self, now: Instant, lease: Duration) {
+    /// Counts a ticket that renews this `lease`. Returns whether the expiry thread must be armed, because the next
+    /// deadline is new or has been missed.
+    pub(super) fn add_ticket(&mut self, now: Instant, lease: Duration) -> bool {
+        let previous = self.next;
         let interval = LONGEST_SLEEP.min(lease / HANDOVERS_PER_LEASE);
         if self.tickets == 0 || interval < self.interval {
             self.interval = interval;
             self.next = self.next.into_iter().chain([now + interval]).min();
         }
         self.tickets += 1;
+        self.next_deadline().is_some_and(|next| Some(next) != previous || next <= now)
     }
 
     /// Keeps the next deadline, so that a series of short holds does not restart the expiry thread for each.
@@ -211,10 +214,21 @@ mod tests {
     }
 
     #[test]
+    fn only_a_new_or_missed_deadline_arms_the_thread() {
+        let (mut handovers, _tasks) = idle();
+        assert!(handovers.add_ticket(at(0), LONG));
+        handovers.remove_ticket();
+        assert!(!handovers.add_ticket(at(10), LONG));
+        assert!(handovers.add_ticket(at(20), SHORT));
+        assert!(!handovers.add_ticket(at(119), SHORT));
+        assert!(handovers.add_ticket(at(120), SHORT));
+    }
+
+    #[test]
     fn a_stopped_driver_has_no_handovers() {
         let (mut handovers, tasks) = idle();
-        handovers.add_ticket(at(0), LONG);
         drop(tasks);
+        assert!(!handovers.add_ticket(at(0), LONG));
         assert_eq!(handovers.next_deadline(), None);
     }
 

@@ -82,11 +82,9 @@ pub(super) struct Leases {
 }
 
 impl Leases {
-    pub(super) fn insert(&mut self, now: Instant, id: AcquireId, issued: &Issued, set: KeySet) {
+    /// Adds a ticket. Returns whether the expiry thread must be armed for a handover.
+    pub(super) fn insert(&mut self, now: Instant, id: AcquireId, issued: &Issued, set: KeySet) -> bool {
         let Issued { ref grant, deadlines, renewed_lease, .. } = *issued;
-        if let Some(lease) = renewed_lease {
-            self.handovers.add_ticket(now, lease);
-        }
         let lease = Lease {
             id: (grant.token, id),
             key: grant.key.clone(),
@@ -99,9 +97,11 @@ impl Leases {
         };
         let hash = |lease: &Lease| self.hasher.hash_one(lease.id.0);
         self.table.insert_unique(hash(&lease), lease, hash);
+        let needs_timer = renewed_lease.is_some_and(|lease| self.handovers.add_ticket(now, lease));
         if self.is_closed && deadlines.signal_at().is_some() {
             self.lose(now, (grant.token, id), Loss::Closed);
         }
+        needs_timer
     }
 
     pub(super) fn get(&self, id: TicketId) -> Option<&Lease> {
