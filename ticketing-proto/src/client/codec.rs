@@ -22,8 +22,7 @@ pub(super) fn probe(is_extended: bool) -> Vec<u8> {
     frame
 }
 
-/// A decoded server message.
-#[derive(Debug)]
+/// A decoded server message. It has no `Debug`, because a response allows guessing the secret offline.
 pub(super) enum Incoming<'a> {
     /// A follower's challenge, with the response that selects forwarding. The leader's challenge follows
     /// (`XP-2`).
