@@ -122,16 +122,15 @@ fn two_tasks(driver: impl Future<Output = ()> + Send + 'static) -> [BoxedTask; 2
     [(); 2].map(|()| tasks.try_recv().expect("a task is spawned"))
 }
 
-/// The handover can come before, between, during or after the driver's polls. Both tasks must exit.
+/// The handover can come before, between, during or after the driver's polls. The close must wake the task that owns
+/// the driver by then, and both tasks must exit.
 #[test]
 fn a_handover_loses_no_wakeup() {
     check(2, || {
         let shared = shared();
-        let handle = Arc::new(Handle::new(Arc::clone(&shared)));
+        let handle = Handle::new(Arc::clone(&shared));
         set_server_script(server());
         let workers = two_tasks(driver(&shared).run()).map(|task| spawn(|| run(task)));
-        let ticket = block_on(acquire(&handle)).expect("the lock is free");
-        assert_eq!(block_on(ticket.release()), Ok(Released::Released));
         drop(handle);
         for worker in workers {
             worker.join().expect("the thread does not panic");
