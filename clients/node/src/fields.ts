@@ -33,3 +33,8 @@ export function waitFields(id: string, wait: number, poll: number, position?: st
 export function holdFields(keys: readonly string[], token: bigint): string {
   return `"key":${JSON.stringify(keys[0])},"token":"${token}"`;
 }
+
+/** Returns the fields that authorize a renewal or an advance. */
+export function credentialFields(keys: readonly string[], token: bigint, id: string): string {
+  return `${holdFields(keys, token)},"request_id":"${id}"`;
+}

@@ -26,12 +26,18 @@ export class Host {
   #lookedUpAt = -Infinity;
   #failure = "";
 
-  constructor(url: URL) {
+  /** `addresses` are those that the name is already known to have. */
+  constructor(url: URL, addresses: string[] = []) {
     this.#first = new Node(url);
     // `NO_PROXY` exempts names, so an address in their place could send the secret to the proxy.
     if (mayUseProxy(url)) this.#first.address = this.#first.hostname;
     this.#needsLookup = this.#first.address === undefined;
     this.nodes = [this.#first];
+    if (this.#needsLookup && addresses.length > 0) this.#update(new Set(addresses));
+  }
+
+  get addresses(): string[] {
+    return this.nodes.flatMap(({ address }) => address ?? []);
   }
 
   /** Returns why the name has no address yet, if it has none. */

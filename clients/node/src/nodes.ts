@@ -6,12 +6,18 @@ export class Nodes {
   readonly #hosts = new Map<URL, Host>();
   #preferred: Node;
 
-  constructor(urls: string[]) {
-    for (const text of urls) {
+  /** `addresses` has those that are already known for each URL. */
+  constructor(urls: string[], addresses: string[][] = []) {
+    for (const [index, text] of urls.entries()) {
       const url = new URL(text);
-      this.#hosts.set(url, new Host(url));
+      this.#hosts.set(url, new Host(url, addresses[index]));
     }
     this.#preferred = this.all[0] as Node;
+  }
+
+  /** The known addresses of each URL. */
+  get addresses(): string[][] {
+    return Array.from(this.#hosts.values(), (host) => host.addresses);
   }
 
   get all(): Node[] {
@@ -34,9 +40,11 @@ export class Nodes {
     return this.#hosts.get(node.url) as Host;
   }
 
-  /** Looks every name up, because libuv's thread pool may be busy when a failover needs one. */
+  /** Looks up every name that has no address, because libuv's thread pool may be busy when a failover needs one. */
   prefetch(): void {
-    for (const host of this.#hosts.values()) host.refresh();
+    for (const host of this.#hosts.values()) {
+      if (host.obstacle) host.refresh();
+    }
   }
 
   /** Returns the node to try after one that failed. */

@@ -1,6 +1,6 @@
 import { readFile, stat } from "node:fs/promises";
 import { isAbsolute, resolve } from "node:path";
-import { type Config, parseSecretFile, readSecret } from "./config.js";
+import { parseSecretFile } from "./config.js";
 import { now } from "./time.js";
 import { settledWithin } from "./trigger.js";
 
@@ -18,9 +18,10 @@ export class Secret {
   #graceUntil = 0;
   #reload?: Promise<void>;
 
-  constructor(config: Config) {
-    this.value = readSecret(config);
-    this.#file = config.secretFile && absolute(config.secretFile);
+  /** `file` is an absolute path. */
+  constructor(value: string, file?: string) {
+    this.value = value;
+    this.#file = file;
   }
 
   /**
@@ -54,7 +55,7 @@ export class Secret {
 }
 
 /** Makes a path independent of the working directory. On Unix, `resolve` would misread `..` after a symbolic link. */
-function absolute(path: string): string {
+export function absolute(path: string): string {
   if (process.platform === "win32") return resolve(path);
   return isAbsolute(path) ? path : `${process.cwd()}/${path}`;
 }

@@ -1,12 +1,16 @@
-import { type Config, checkNames } from "./config.js";
+import { baseUrls, type Config, checkNames, checkProxy, readCa, readSecret } from "./config.js";
 import { check, TicketingError } from "./errors.js";
+import { Expectations } from "./expectations.js";
 import { List } from "./list.js";
 import { checkNumber } from "./options.js";
 import type { Reply } from "./reply.js";
 import { type Outcome, RESPONSE_TIMEOUT_MS, type Request, SETTLE_TIMEOUT_MS } from "./request.js";
+import { absolute } from "./secret.js";
+import { Standby } from "./standby.js";
 import { seconds } from "./time.js";
 import { Transport } from "./transport.js";
 import { settledWithin, Trigger } from "./trigger.js";
+import { Warnings } from "./warnings.js";
 
 /** A release or cancel. */
 class Settlement implements Request {
@@ -31,9 +35,20 @@ class Settlement implements Request {
   }
 }
 
+function createTransport(config: Config): Transport {
+  const urls = baseUrls(config);
+  const warnings = new Warnings(config.onWarning);
+  const secret = readSecret(config);
+  if (secret) checkProxy(urls);
+  const secretFile = config.secretFile && absolute(config.secretFile);
+  const ca = readCa(config, (message) => warnings.log(message));
+  return new Transport({ urls, ca, secret, secretFile }, warnings, new Expectations(config, urls));
+}
+
 /** The state that a client shares with its acquires and tickets. */
 export class Session {
   readonly transport: Transport;
+  readonly standby: Standby;
   /** In seconds. */
   readonly poll: number;
   readonly closed = new Trigger();
@@ -50,7 +65,8 @@ export class Session {
     checkNumber("pollMs", pollMs);
     check(pollMs > 0 && pollMs <= 20_000, `pollMs must be from 1 to 20000, not ${pollMs}`);
     this.poll = seconds(pollMs);
-    this.transport = new Transport(config);
+    this.transport = createTransport(config);
+    this.standby = new Standby(this.transport);
   }
 
   /** Makes {@link close} wait for an acquire or a scoped call. */

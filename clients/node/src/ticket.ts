@@ -1,10 +1,12 @@
 /// <reference lib="esnext.disposable" preserve="true" />
 
 import { LockLostError, type LossReason } from "./errors.js";
-import { holdFields } from "./fields.js";
+import { credentialFields, holdFields } from "./fields.js";
 import type { Terms } from "./options.js";
-import { hasValidity, type Reply, validUntil } from "./reply.js";
-import { MIN_BACKOFF_MS, type Outcome, RESPONSE_TIMEOUT_MS, type Request } from "./request.js";
+import { longestRenewalTimeout, renewal, renewalDueAt } from "./renewal.js";
+import { type Reply, validUntil } from "./reply.js";
+import { MIN_BACKOFF_MS, type Outcome, type Request } from "./request.js";
+import { NOT_HELD, type Seat, validityOf } from "./seat.js";
 import type { Session } from "./session.js";
 import { now } from "./time.js";
 import { defer, Timer } from "./timer.js";
@@ -24,7 +26,10 @@ const LAZY_SIGNAL = {
   },
 };
 
-/** A held lock. It renews its lease, and keeps the process running, until it is released or lost. */
+/**
+ * A held lock. It renews its lease, even during synchronous work, and keeps the process running until it is released
+ * or lost.
+ */
 export class Ticket implements AsyncDisposable {
   readonly #ended = new Trigger();
   /** Aborts when the ticket is released, or with a {@link LockLostError} when it is lost. */
@@ -46,6 +51,8 @@ export class Ticket implements AsyncDisposable {
   #onGrace?: () => void;
   #isSignalled = false;
   #timer?: Timer;
+  /** Where the standby finds the ticket, and leaves the results of its renewals. */
+  #seat?: Seat;
   #subscription?: Subscription;
   #release?: Promise<ReleaseResult>;
   /** The release found the hold gone while the ticket should have been valid. */
@@ -119,7 +126,7 @@ export class Ticket implements AsyncDisposable {
 
   /** @internal Returns the JSON fields that authorize a renewal or an advance. */
   credentials(): string {
-    return `${holdFields(this.#terms.keys, this.token)},"request_id":"${this.#id}"`;
+    return credentialFields(this.#terms.keys, this.token, this.#id);
   }
 
   /** @internal Issues the ticket at `time`. */
@@ -129,6 +136,10 @@ export class Ticket implements AsyncDisposable {
     this.#renewAt = this.#renewalDueAt();
     this.#onGrace = onGrace;
     this.#subscription = this.#session.closed.subscribe(() => this.#end("closed"));
+    const { keys, lease, graceMs } = this.#terms;
+    const renewUntil = this.#holdUntil + graceMs;
+    const hold = { key: keys[0] as string, token: this.token, id: this.#id, lease, renewUntil };
+    this.#seat = this.#session.standby.guard(hold, this.#validUntil, time);
     this.#tick(time);
   }
 
@@ -149,13 +160,23 @@ export class Ticket implements AsyncDisposable {
   }
 
   #remainingAt(time: number): number {
+    if (time >= this.#renewalDueAt()) this.#readSeat();
     const left = Math.min(this.#validUntil, this.#holdUntil) - time;
     if (left <= 0) this.#end(this.#holdUntil <= this.#validUntil ? "max_hold" : "expired");
     return this.ended.aborted ? 0 : left;
   }
 
+  /** Adopts the result of a renewal that the standby made while the event loop was blocked. */
+  #readSeat(): void {
+    const state = this.#seat?.state;
+    if (state === undefined) return;
+    const validity = validityOf(state);
+    if (validity === NOT_HELD) this.#end("not_held");
+    else this.#validUntil = Math.max(this.#validUntil, validity);
+  }
+
   #renewalDueAt(): number {
-    return this.#validUntil - (this.#terms.lease * 2000) / 3;
+    return renewalDueAt(this.#validUntil, this.#terms.lease);
   }
 
   /** Returns when the work must be signalled unless a renewal is confirmed. */
@@ -172,6 +193,8 @@ export class Ticket implements AsyncDisposable {
   }
 
   #end(loss?: LossReason): void {
+    if (this.#seat) this.#session.standby.dismiss(this.#seat);
+    this.#seat = undefined;
     if (!this.ended.aborted) this.ended.abort(loss && new LockLostError(loss));
     this.#timer?.cancel();
     this.#subscription?.remove();
@@ -221,7 +244,7 @@ export class Ticket implements AsyncDisposable {
   /** With a grace, it leaves half of the time until the signal, and then until the expiry, for further attempts. */
   #renewalTimeoutAt(time: number): number {
     const { lease, graceMs } = this.#terms;
-    const longestMs = Math.min(RESPONSE_TIMEOUT_MS, (lease * 1000) / 6);
+    const longestMs = longestRenewalTimeout(lease);
     const hasGrace = graceMs > 0 && (this.#onGrace !== undefined || this.#isSignalled);
     if (!hasGrace) return longestMs;
     return Math.min(longestMs, Math.max((this.#signalAt() - time) / 2, MIN_RENEWAL_TIMEOUT_MS));
@@ -229,19 +252,10 @@ export class Ticket implements AsyncDisposable {
 
   #renewal(): Request {
     const { lease } = this.#terms;
-    const request = {
-      operation: "renew",
-      lane: "renewals" as const,
-      timeoutMs: 0,
-      build: (_: boolean, time: number) => {
-        request.timeoutMs = this.#renewalTimeoutAt(time);
-        this.#renewableUntil = time + lease * 1000;
-        return `${this.credentials()},"lease":${lease}`;
-      },
-      isComplete: hasValidity,
-      isFinal: (code: string) => code === "not_held",
-    };
-    return request;
+    return renewal(this.credentials(), lease, (time) => {
+      this.#renewableUntil = time + lease * 1000;
+      return this.#renewalTimeoutAt(time);
+    });
   }
 
   async #renew(): Promise<void> {
@@ -255,14 +269,17 @@ export class Ticket implements AsyncDisposable {
   }
 
   #onRenewed(reply: Reply | undefined): void {
+    this.#readSeat();
     if (!reply || this.ended.aborted) return;
     if (reply.code) {
       this.#end("not_held");
       return;
     }
     this.#validUntil = Math.max(this.#validUntil, validUntil(reply));
-    this.#renewAt = Math.max(this.#renewalDueAt(), now() + MIN_BACKOFF_MS);
-    this.#tick(now());
+    const time = now();
+    if (this.#seat) this.#session.standby.onRenewed(this.#seat, this.#validUntil, time);
+    this.#renewAt = Math.max(this.#renewalDueAt(), time + MIN_BACKOFF_MS);
+    this.#tick(time);
   }
 
   #onReleased({ reply, inDoubt }: Outcome): ReleaseResult {

@@ -2,6 +2,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { Call } from "../dist/cjs/call.js";
+import { Standby } from "../dist/cjs/standby.js";
 import { platform, Timer } from "../dist/cjs/timer.js";
 import { simulateTime, stopSimulation } from "./clock.js";
 import { latch, released, start } from "./mock.js";
@@ -13,6 +14,8 @@ function fail() {
 }
 
 test("a ticket is renewed after an error in its timer", async (t) => {
+  // Its messages would also meet the failing clock.
+  t.mock.method(Standby.prototype, "start", () => {});
   const warnings = [];
   const { hold, expect } = await start(t, { onWarning: (message) => warnings.push(message) });
   const advance = simulateTime(50);

@@ -1,0 +1,130 @@
+// The standby's worker thread. It renews a ticket only if the renewal is overdue and the main thread does not respond,
+// so an outage or a slow server causes no second stream of requests.
+
+import { performance } from "node:perf_hooks";
+import { type MessagePort, parentPort } from "node:worker_threads";
+import { credentialFields } from "./fields.js";
+import { longestRenewalTimeout, renewal, renewalDueAt } from "./renewal.js";
+import { validUntil } from "./reply.js";
+import { type Seat, seatsOf, validityOf } from "./seat.js";
+import { type FromStandby, ROUTE_INTERVAL_MS, type ToStandby } from "./standby-messages.js";
+import { now } from "./time.js";
+import { type Route, Transport } from "./transport.js";
+import { Trigger } from "./trigger.js";
+import { setDefaultCas } from "./trust.js";
+import { Warnings } from "./warnings.js";
+
+/** A blocked event loop is noticed within two scans, which leaves over half of the lease for the renewal. */
+const SCANS_PER_LEASE = 40;
+const MIN_SCAN_INTERVAL_MS = 50;
+/** A client that has had no ticket for this time sends its route again before its next one. */
+const FORGET_AFTER_MS = 3 * ROUTE_INTERVAL_MS;
+
+/** What the standby knows of a client. */
+interface Client {
+  readonly route: Route;
+  usedAt: number;
+  /** It is created for the first renewal. */
+  transport?: Transport;
+}
+
+const port = parentPort as MessagePort;
+const seats: Seat[] = [];
+const clients = new Map<number, Client>();
+/** The renewals in flight, each with the state that its seat had at the start. */
+const renewals = new Map<Seat, { state: bigint; stop: Trigger }>();
+let clockOffset = 0;
+let isPingPending = false;
+let scanIntervalMs = Infinity;
+let scans: ReturnType<typeof setInterval> | undefined;
+
+/** Returns the main thread's time. It lags by the delay of a message, and is never ahead, so no validity is too long. */
+function mainTime(): number {
+  return performance.now() + clockOffset;
+}
+
+function post(message: FromStandby): void {
+  port.postMessage(message);
+}
+
+function ping(): void {
+  if (!isPingPending) post({ type: "ping" });
+  isPingPending = true;
+}
+
+function onMessage(message: ToStandby): void {
+  if ("time" in message) clockOffset = message.time - performance.now();
+  if (message.type === "page") seats.push(...seatsOf(message.page));
+  else if (message.type === "trust") setDefaultCas(message.certificates);
+  else if (message.type === "pong") isPingPending = false;
+  else onRoute(message.number, message.route, message.shortestLease);
+}
+
+function onRoute(number: number, route: Route, shortestLease: number): void {
+  clients.get(number)?.transport?.close();
+  clients.set(number, { route, usedAt: performance.now() });
+  const intervalMs = Math.max((shortestLease * 1000) / SCANS_PER_LEASE, MIN_SCAN_INTERVAL_MS);
+  if (intervalMs < scanIntervalMs) scanEvery(intervalMs);
+}
+
+function scanEvery(intervalMs: number): void {
+  scanIntervalMs = intervalMs;
+  clearInterval(scans);
+  if (intervalMs < Infinity) scans = setInterval(scan, intervalMs);
+}
+
+function scan(): void {
+  const time = mainTime();
+  const localTime = performance.now();
+  const isBlocked = isPingPending;
+  for (const [seat, { state, stop }] of renewals) {
+    if (seat.state !== state || time >= validityOf(state)) stop.abort();
+  }
+  for (const seat of seats) {
+    const { state } = seat;
+    if (state === undefined) continue;
+    const client = clients.get(seat.route);
+    if (!client) continue;
+    client.usedAt = localTime;
+    if (!isOverdue(seat, validityOf(state), time) || renewals.has(seat)) continue;
+    if (isBlocked) void renew(seat, state, client);
+    else ping();
+  }
+  forgetIdleClients(localTime);
+}
+
+function isOverdue(seat: Seat, validity: number, time: number): boolean {
+  return time >= renewalDueAt(validity, seat.lease) && time < validity && validity < seat.renewUntil;
+}
+
+async function renew(seat: Seat, state: bigint, client: Client): Promise<void> {
+  const number = seat.route;
+  const hold = seat.read(state);
+  if (!hold) return;
+  const { key, token, id, lease } = hold;
+  const warn = (message: string) => post({ type: "warning", number, message });
+  client.transport ??= new Transport(client.route, new Warnings(warn));
+  const request = renewal(credentialFields([key], token, id), lease, () => longestRenewalTimeout(lease));
+  const stop = new Trigger();
+  renewals.set(seat, { state, stop });
+  const { reply } = await client.transport.call(request, stop);
+  renewals.delete(seat);
+  if (!reply) return;
+  if (reply.code) seat.revoke(state);
+  else seat.extend(state, mainTime() + validUntil(reply) - now());
+}
+
+/** A client need not be closed, so only time shows that it is gone. Without clients, the thread sleeps. */
+function forgetIdleClients(localTime: number): void {
+  for (const [number, { usedAt, transport }] of clients) {
+    if (localTime - usedAt < FORGET_AFTER_MS) continue;
+    transport?.close();
+    clients.delete(number);
+    post({ type: "forgotten", number });
+  }
+  if (clients.size === 0) scanEvery(Infinity);
+}
+
+port.on("message", onMessage);
+// The first messages have waited for the thread to start, so their times are old.
+ping();
