@@ -40,25 +40,44 @@ function setClock(t, ms) {
   t.after(() => Object.assign(offsets, { wall: offsets.uptime }));
 }
 
-test("periods match the vectors, in a named zone and in the local one", (t) => {
-  const text = readFileSync(new URL("../../../conformance/vectors/periods.txt", import.meta.url), "utf8");
+function setLocalZone(t, zone) {
+  process.env.TZ = zone;
   t.after(() => delete process.env.TZ);
+}
+
+test("periods match the vectors, whatever the local zone", (t) => {
+  const text = readFileSync(new URL("../../../conformance/vectors/periods.txt", import.meta.url), "utf8");
+  setLocalZone(t, "Pacific/Chatham");
   for (const line of text.match(/^[^#\n].*/gm)) {
     const [name, seconds, zone, clock, number, limit] = line.split(" ");
-    for (const named of [zone, undefined]) {
-      process.env.TZ = named ? "Pacific/Chatham" : zone;
-      const period = new Period(seconds * 1000, named);
+    const periods = [new Period(seconds * 1000, zone)];
+    if (seconds <= 3600) periods.push(new Period(seconds * 1000));
+    else assert.throws(() => new Period(seconds * 1000), { code: "invalid" }, name);
+    for (const period of periods) {
       assert.deepEqual([period.numberAt(+clock), period.limitAt(+clock)], [+number, +limit], name);
     }
   }
 });
 
-test("only a period over an hour needs the local zone", (t) => {
-  t.after(() => delete process.env.TZ);
-  process.env.TZ = "Asia/Tokio";
-  assert.throws(() => new Period(2 * HOUR_MS), { code: "invalid", message: /TZ=Asia\/Tokio/ });
-  assert.equal(new Period(HOUR_MS).numberAt(3 * HOUR_MS), 10_800);
-  assert.equal(new Period(2 * HOUR_MS, "UTC").numberAt(3 * HOUR_MS), 7200);
+test("a period of over an hour without a zone is refused before any request", async (t) => {
+  const { client, expectSilence } = await start(t);
+  setLocalZone(t, "UTC");
+  const message = /needs a time zone: pass zone, the same on every host.*existing job.*new job/;
+  await assert.rejects(client.oncePer("k", HOUR_MS + 1000, assert.fail), { code: "invalid", message });
+  await expectSilence();
+});
+
+test("a job keeps the checkpoint of 0.2.0 if it passes the zone that its hosts used", async (t) => {
+  const { client, open, release } = await startJobs(t);
+  setLocalZone(t, "America/New_York");
+  // Version 0.2.0 gives this number to a daily job without a zone, at this time and with TZ=Europe/Berlin.
+  const [number, at] = [1_782_950_400, new Date("2026-07-01T22:30:00Z")];
+  setClock(t, at.getTime());
+  const pending = client.oncePer("k", 24 * HOUR_MS, { zone: "Europe/Berlin" }, assert.fail);
+  await open({ ...NEVER, number });
+  await release();
+  const result = await pending;
+  assert.deepEqual([result.status, result.number], ["already_done", number]);
 });
 
 test("five hosts start an hourly job 0 to 10 minutes late: one run", async (t) => {

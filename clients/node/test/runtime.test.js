@@ -272,9 +272,9 @@ test("connections share one parse of the CA file", { skip: Boolean(process.env.R
 });
 
 /** Runs a script of this directory, and resolves with its output. */
-function execute(script, parameters, TZ) {
+function execute(script, parameters) {
   const path = fileURLToPath(new URL(script, import.meta.url));
-  const env = { ...process.env, NO_PROXY: "*", no_proxy: "*", TZ };
+  const env = { ...process.env, NO_PROXY: "*", no_proxy: "*" };
   return promisify(execFile)(runtime, [...flags, path, ...parameters], { env });
 }
 
@@ -286,7 +286,7 @@ test("work that exits the process is not recorded, and exits 82 instead of 0 if 
     [3, "repeats", 3],
     [0, "at-most-once", 0],
   ]) {
-    const output = execute("job-worker.js", [urls[0], requested, mode], "UTC").catch((error) => error);
+    const output = execute("job-worker.js", [urls[0], requested, mode]).catch((error) => error);
     (await expect("acquire")).grant();
     (await expect("advance")).respond(200, { number: 0, token: 0, due: 0 });
     if (mode === "at-most-once") {
@@ -302,32 +302,10 @@ test("work that exits the process is not recorded, and exits 82 instead of 0 if 
 
 test("an exit while a job is being recorded is not a success", async (t) => {
   const { urls, expect } = await start(t);
-  const output = execute("job-worker.js", [urls[0], 0, "recording"], "UTC").catch((error) => error);
+  const output = execute("job-worker.js", [urls[0], 0, "recording"]).catch((error) => error);
   (await expect("acquire")).grant();
   (await expect("advance")).respond(200, { number: 0, token: 0, due: 0 });
   const { code = 0, stderr } = await output;
   assert.equal(code, runtime === "bun" ? 0 : 82);
   assert.match(stderr, /its success may not be recorded/);
-});
-
-test("the local zone is that of TZ, or else invalid", async () => {
-  // The runtimes differ in the forms that they follow.
-  for (const [TZ, ...accepted] of [
-    ...["", "UTC", "utc", "UTC0", ":Etc/UTC"].map((TZ) => [TZ, "0,0"]),
-    [":Europe/Berlin", "1,2"],
-    ["Europe/Dublin", "0,1"],
-    ["CET", "1,2"],
-    ["EST", "-5,-5"],
-    ["Etc/GMT+1", "-1,-1"],
-    ...["Asia/Tokio", "BST", ":IST", "JST", "PST"].map((TZ) => [TZ, "invalid"]),
-    ["/missing", "invalid"],
-    ["CET-1CEST,M3.5.0,M10.5.0/3", "invalid"],
-    ["/usr/share/zoneinfo/Europe/Berlin", "1,2", "invalid"],
-    ...["asia/tokyo", "JST-9", "+09:00"].map((TZ) => [TZ, "9,9", "invalid"]),
-    ["IST-5:30", "5.5,5.5", "invalid"],
-    ["GMT+8", "-8,-8", "invalid"],
-  ]) {
-    const { stdout } = await execute("zone-worker.js", [], TZ);
-    assert.ok(accepted.includes(stdout.trim()), `TZ=${TZ}: ${stdout}`);
-  }
 });
