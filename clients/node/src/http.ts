@@ -4,9 +4,13 @@ import { isIP, type Socket } from "node:net";
 import tls from "node:tls";
 import type { Node } from "./node.js";
 import { IS_BUN, IS_NODE, MAX_POLLS } from "./runtime.js";
+import { now } from "./time.js";
+import { defer } from "./timer.js";
 import { agentOf, BUN_CONNECT_FAILURE, preventResend } from "./undocumented.js";
 
 const IDLE_TIMEOUT_MS = 30_000;
+/** After this time, an idle connection may have been closed without the event loop having read that. */
+const UNREAD_AFTER_MS = 100;
 /** Above this number, a new connection replaces an idle one to another node. */
 const TARGET_CONNECTIONS = 16;
 const MAX_RESPONSE_LENGTH = 4 << 20;
@@ -41,6 +45,8 @@ export interface Post {
 export class Agents {
   readonly #http: http.Agent;
   readonly #https: https.Agent;
+  /** When the event loop is last known to have read the idle connections. */
+  #readAt = -Infinity;
 
   constructor(ca?: string) {
     // Bun silently resends a request whose reused connection fails, and cannot close idle connections.
@@ -79,6 +85,26 @@ export class Agents {
    */
   closeIdle(): void {
     for (const socket of this.#idle()) socket.destroy();
+  }
+
+  /**
+   * Returns what a release must wait for, if a blocked event loop may have left an idle connection unread. A release
+   * that fails on a closed connection is in doubt, so its retry could not reveal that the lock was broken.
+   */
+  checkIdle(): Promise<void> | undefined {
+    const isCurrent = now() - this.#readAt < UNREAD_AFTER_MS || this.#idle().length === 0;
+    return isCurrent ? undefined : this.#readIdle();
+  }
+
+  /** The first turn of the event loop may read only what precedes a connection's end. Idle timeouts also fire. */
+  async #readIdle(): Promise<void> {
+    const start = now();
+    await new Promise<void>((resolve) => defer(() => defer(resolve)));
+    this.#readAt = now();
+    const wasBlockedAgain = this.#readAt - start >= UNREAD_AFTER_MS;
+    for (const socket of this.#idle()) {
+      if (wasBlockedAgain || !socket.writable) socket.destroy();
+    }
   }
 
   /** Closes the idle connections, and from now on each connection after its response. */

@@ -29,6 +29,10 @@ const scenarios = {
       blockWhile(() => isUnchanged(ticket));
     }),
   untilEndOfInput: () => connect().withLock("k", options, blockUntilEndOfInput),
+  async beforeOtherWork() {
+    // The other work starts after the release was called, and before it is sent.
+    await connect().withLock("k", () => void setImmediate(blockUntilEndOfInput));
+  },
   async twice() {
     await connect().withLock("k", () => {});
     await connect().withLock("k", options, blockUntilEndOfInput);

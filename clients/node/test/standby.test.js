@@ -130,6 +130,23 @@ describe("while the event loop is blocked", { concurrency: 2, timeout: 300_000 }
     assert.deepEqual(await output, ["not_held"]);
   });
 
+  for (const scenario of ["untilEndOfInput", "beforeOtherWork"]) {
+    for (const how of ["end", "resetAndDestroy"]) {
+      test(`a closed idle connection does not hide a break: ${scenario}, ${how}`, async (t) => {
+        const { urls, expect } = await start(t);
+        const { blocked, output, unblock } = run(t, scenario, { urls });
+        const { grant, socket } = await expect("acquire");
+        grant();
+        await blocked;
+        // Bun has closed its connection.
+        if (socket.writable) socket[how]();
+        setTimeout(unblock, 300);
+        notHeld(await expect("release"));
+        assert.deepEqual(await output, ["not_held"]);
+      });
+    }
+  }
+
   test("the call fails if no server confirms in time, and a warning has the cause", async (t) => {
     const mock = await start(t);
     const { output } = run(t, "untilRenewed", { urls: mock.urls }, { leaseMs: 9000 });
