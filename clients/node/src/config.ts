@@ -1,5 +1,6 @@
 import { X509Certificate } from "node:crypto";
 import { readFileSync } from "node:fs";
+import { inspect } from "node:util";
 import { check, TicketingError } from "./errors.js";
 import { exposesToProxy } from "./runtime.js";
 
@@ -40,15 +41,23 @@ export interface Config {
 
 /**
  * Reads `TICKETING_URL` (separated by commas or whitespace), `TICKETING_SECRET`, `TICKETING_SECRET_FILE` and
- * `TICKETING_TLS_CA`.
+ * `TICKETING_TLS_CA`. A client refuses an empty `TICKETING_URL`. The result hides its secret from `console.log` and
+ * `JSON.stringify`.
  */
 export function configFromEnv(env: Record<string, string | undefined> = process.env): Config {
-  return {
-    urls: env.TICKETING_URL?.match(/[^,\s]+/g) ?? undefined,
+  const config = {
+    urls: env.TICKETING_URL?.split(/[,\s]/).filter(Boolean),
     secret: env.TICKETING_SECRET || undefined,
     secretFile: env.TICKETING_SECRET_FILE || undefined,
     caFile: env.TICKETING_TLS_CA || undefined,
+    [inspect.custom]: withHiddenSecret,
   };
+  // An enumerable function with a name would be an unknown setting, and make `structuredClone` throw.
+  return Object.defineProperty(config, "toJSON", { value: withHiddenSecret });
+}
+
+function withHiddenSecret(this: Config): object {
+  return { ...Object.fromEntries(Object.entries(this)), secret: this.secret && "[redacted]" };
 }
 
 /** @internal A misspelled setting would silently select the default server, or no secret. */
@@ -70,7 +79,8 @@ export function baseUrls({ urls, caFile }: Config): string[] {
     );
     return [DEFAULT_URL];
   }
-  check(Array.isArray(urls) && urls.length > 0, "urls must be an array of at least one URL");
+  check(Array.isArray(urls), "urls must be an array of at least one URL");
+  check(urls.length > 0, `urls or TICKETING_URL is empty; list at least one URL, such as ${DEFAULT_URL}`);
   return urls.map((text, index) => {
     // The text stays out of the message because it may contain a password.
     const isValid = /^https?:\/\/[^/@?#][^@?#]*$/i.test(text) && URL.canParse(text);

@@ -46,9 +46,37 @@ test("invisible characters in a secret are named", (t) => {
   }
 });
 
-test("the environment lists URLs, and an empty variable is unset", () => {
+test("the environment lists URLs, and an empty secret is unset", () => {
   const config = configFromEnv({ TICKETING_URL: "http://a, http://b", TICKETING_SECRET: "" });
   assert.deepEqual([config.urls, config.secret], [["http://a", "http://b"], undefined]);
+});
+
+test("an empty TICKETING_URL is refused, and a missing one selects the default", () => {
+  for (const TICKETING_URL of ["", " ", ",\n"]) {
+    const config = configFromEnv({ TICKETING_URL });
+    assert.throws(() => new Client(config), { code: "invalid", message: /TICKETING_URL is empty/ });
+  }
+  assert.equal(configFromEnv({}).urls, undefined);
+});
+
+test("inspecting or serializing shows no secret and no request id", async (t) => {
+  const config = configFromEnv({ TICKETING_SECRET: "hunter2" });
+  const copy = { ...config, pollMs: 1000 };
+  assert.deepEqual([copy.secret, structuredClone(config).secret], ["hunter2", "hunter2"]);
+  assert.match(inspect(copy), /secret: '\[redacted\]'.*pollMs: 1000/s);
+  const { client, expect } = await start(t, { secret: config.secret });
+  const pending = client.acquire("k");
+  const granted = await expect("acquire");
+  granted.grant();
+  const ticket = await pending;
+  const failed = client.acquire("k").catch((error) => error);
+  const refused = await expect("acquire");
+  refused.refuse(409, "locked");
+  const hidden = new RegExp(`hunter2|${granted.body.request_id}|${refused.body.request_id}`);
+  for (const value of [config, client, ticket, ticket.signal, client.watch("k"), await failed]) {
+    assert.doesNotMatch(inspect(value, { depth: null, showHidden: true, getters: true }), hidden);
+    assert.doesNotMatch(JSON.stringify(value), hidden);
+  }
 });
 
 test("the environment may list URLs on separate lines", () => {
