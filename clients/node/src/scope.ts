@@ -48,7 +48,7 @@ export class Scope {
   }
 
   async #release(ticket: Ticket): Promise<void> {
-    await ticket.release();
+    await ticket.endScope();
     this.#stop.detach();
     this.loss ??= ticket.loss();
   }

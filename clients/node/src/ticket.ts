@@ -57,6 +57,7 @@ export class Ticket implements AsyncDisposable {
   #release?: Promise<ReleaseResult>;
   /** The release found the hold gone while the ticket should have been valid. */
   #wasBroken = false;
+  #isLeftToExpire = false;
 
   /** @internal */
   constructor(session: Session, terms: Terms, id: string, grant: Reply) {
@@ -151,6 +152,18 @@ export class Ticket implements AsyncDisposable {
   /** @internal Leaves the rest of the validity to the caller, because the work has ended. */
   disarmGrace(): void {
     this.#onGrace = undefined;
+  }
+
+  /** @internal Keeps {@link endScope} from releasing the lock, because a part of the work is still running. */
+  leaveToExpire(): void {
+    this.#isLeftToExpire = true;
+  }
+
+  /** @internal Ends the ticket of a scoped call. Returns its release, if it has one. */
+  endScope(): Promise<ReleaseResult> | undefined {
+    if (!this.#isLeftToExpire) return this.release();
+    this.stop();
+    return this.#release;
   }
 
   /** @internal Ends the ticket as a release does, but sends nothing. */

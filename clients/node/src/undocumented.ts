@@ -1,8 +1,9 @@
 // Everything that relies on behaviour which Node, Bun or Deno does not document. Each function says what happens if
-// that behaviour changes. None of them decides whether a lock is released.
+// that behaviour changes. None of them can cause an early release.
 
 import type { Agent, ClientRequest } from "node:http";
 import { PassThrough, type Stream, Writable } from "node:stream";
+import type { Worker } from "node:worker_threads";
 
 /**
  * `pipe` listens for `unpipe` on its destination until it has finished. If it stops doing so, every open writable
@@ -15,6 +16,11 @@ export function mayBePipedTo(stream: Stream): boolean {
 
 function showsPipe(stream: Stream): boolean {
   return stream.listenerCount("unpipe") > 0;
+}
+
+/** Without this id, a worker that has exited counts as running, so work that returns one fails. */
+export function hasExited(worker: Worker): boolean {
+  return worker.threadId === -1;
 }
 
 /**

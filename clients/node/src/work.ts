@@ -1,16 +1,15 @@
 // Work that has not finished when its function returns would continue without the lock.
 
-import { isReadable, type Readable, Stream, type Transform } from "node:stream";
 import { types } from "node:util";
 import { check, invalid } from "./errors.js";
 import type { Ticket } from "./ticket.js";
-import { mayBePipedTo } from "./undocumented.js";
+import { findUnfinished } from "./unfinished.js";
 
 export type Work<T> = (ticket: Ticket, signal: AbortSignal) => T | Promise<T>;
 
-const LAZY =
-  "whose work would run without the lock; consume it inside an async function, " +
-  "or wrap it in an object to return it unfinished";
+const WRAP = "or wrap it in an object to return it unfinished";
+const LAZY = `whose work would run without the lock; consume it inside an async function, ${WRAP}`;
+const RUNNING = `so the lock is left to expire; wait for its exit inside an async function, ${WRAP}`;
 
 /** @internal */
 export function checkWork(work: unknown, usage: string): void {
@@ -18,63 +17,66 @@ export function checkWork(work: unknown, usage: string): void {
   check(!types.isGeneratorFunction(work), `the function returns a generator, ${LAZY}`);
 }
 
-/** @internal Waits for what work has returned, or refuses it. */
-export async function finishWork<T>(returned: T | Promise<T>): Promise<T> {
+/** @internal Waits for what the work of `ticket` has returned, or refuses it. */
+export async function finishWork<T>(returned: T | Promise<T>, ticket: Ticket): Promise<T> {
   const value = await returned;
-  const kind = lazyKindUnlessOpaque(value);
-  if (kind) throw invalid(`the function returned ${kind}, ${LAZY}`);
-  const promises = promisesIn(value);
+  if (!isObject(value)) return value;
+  const contents = new Contents(value);
+  // The loop also visits the waits that are added meanwhile.
+  for (const wait of contents.waits) await wait;
+  // A process or stream may have ended while the promises were pending.
+  const unfinished = contents.suspects.flatMap((suspect) => findUnfinished(suspect) ?? []);
+  const running = unfinished.find(({ isRunning }) => isRunning);
+  if (running) ticket.leaveToExpire();
   // Waiting marks a rejection as handled, so it must be thrown.
-  await Promise.allSettled(promises);
-  await Promise.all(promises);
+  await Promise.all(contents.promises);
+  if (running) throw invalid(`the function returned ${running.kind}, ${RUNNING}`);
+  if (unfinished[0]) throw invalid(`the function returned ${unfinished[0].kind}, ${LAZY}`);
   return value;
 }
 
-function lazyKindUnlessOpaque(value: unknown): string | undefined {
-  try {
-    return lazyKind(value);
-  } catch {
-    // It is a proxy whose traps refuse unknown properties.
-    return undefined;
-  }
-}
+/** What a value holds, at every depth of arrays, sets and the results of promises. */
+class Contents {
+  readonly promises: Promise<unknown>[] = [];
+  /** One for each promise. It resolves once the promise has settled and its result has been added. */
+  readonly waits: Promise<void>[] = [];
+  /** The values that were unfinished when they were found. */
+  readonly suspects: object[] = [];
+  /** The collections and promises, which may contain themselves. */
+  readonly #seen = new Set<object>();
 
-/** Describes a value that does its work as it is read. */
-function lazyKind(value: unknown): string | undefined {
-  if (typeof value !== "object" || value === null) return undefined;
-  if (value instanceof Stream) {
-    const isUnfinished = mayBePipedTo(value) || hasOutputLeft(value as Transform);
-    return isUnfinished ? "an unfinished stream" : undefined;
+  constructor(value: object) {
+    this.#add(value);
   }
-  // `isReadable` is false for a web stream that has ended, and null for what is not a stream.
-  if (Symbol.asyncIterator in value) {
-    return isReadable(value as Readable) === false ? undefined : "an async iterable";
-  }
-  const isIteratorHelper = Reflect.get(value, Symbol.toStringTag) === "Iterator Helper";
-  return types.isGeneratorObject(value) || isIteratorHelper ? "a generator" : undefined;
-}
 
-/** A transform that has a reader, as a logger does, only passes on what is written to it. */
-function hasOutputLeft(stream: Transform): boolean {
-  const isSink = "_transform" in stream && stream.writable && stream.readableFlowing;
-  return stream.readable && !isSink;
-}
-
-/** Finds the result of `items.map(async …)`, also in nested arrays and sets. */
-function promisesIn(value: unknown): Promise<unknown>[] {
-  const promises: Promise<unknown>[] = [];
-  if (!isCollection(value)) return promises;
-  // The loop also visits the collections that it adds, each of them once.
-  const collections = new Set([value]);
-  for (const collection of collections) {
-    for (const item of collection) {
-      if (types.isPromise(item)) promises.push(item);
-      else if (isCollection(item)) collections.add(item);
+  #add(value: unknown): void {
+    // The loop also visits the collections that it adds.
+    const collections: Iterable<unknown>[] = [[value]];
+    for (const collection of collections) {
+      for (const item of collection) {
+        if (!isObject(item)) continue;
+        const isPromise = types.isPromise(item);
+        if (!isPromise && findUnfinished(item)) this.suspects.push(item);
+        if (!(isPromise || isCollection(item)) || this.#seen.has(item)) continue;
+        this.#seen.add(item);
+        if (isPromise) this.#follow(item);
+        else collections.push(item);
+      }
     }
   }
-  return promises;
+
+  /** Adds the result as soon as it exists, because the promises in it may reject before the others have settled. */
+  #follow(promise: Promise<unknown>): void {
+    const added = Promise.resolve(promise).then((result) => this.#add(result));
+    this.promises.push(added);
+    this.waits.push(added.catch(() => {}));
+  }
 }
 
-function isCollection(value: unknown): value is Iterable<unknown> {
+function isObject(value: unknown): value is object {
+  return typeof value === "object" && value !== null;
+}
+
+function isCollection(value: object): value is Iterable<unknown> {
   return Array.isArray(value) || types.isSet(value);
 }

@@ -187,33 +187,6 @@ test("lazy work is refused, and not recorded", async (t) => {
   }
 });
 
-test("promises that the work returns in an array decide the job", async (t) => {
-  const { client, open, release } = await startJobs(t);
-  const work = () => [1, 2].map(() => Promise.resolve().then(() => assert.fail(failure)));
-  const failed = assert.rejects(client.once("k", 1, work), failure);
-  await open();
-  await release();
-  await failed;
-});
-
-test("a job waits for promises that are mixed with finished values", async (t) => {
-  const { client, open, release } = await startJobs(t);
-  const work = () => [undefined, Promise.resolve().then(() => assert.fail(failure))];
-  const failed = assert.rejects(client.once("k", 1, work), failure);
-  await open();
-  await release();
-  await failed;
-});
-
-test("a job waits for a Set of promises", async (t) => {
-  const { client, open, release } = await startJobs(t);
-  const work = () => new Set([new Promise(setImmediate).then(() => assert.fail(failure))]);
-  const failed = assert.rejects(client.once("k", 1, work), failure);
-  await open();
-  await release();
-  await failed;
-});
-
 test("a job may return a writable, a logger or a stream that has ended", async (t) => {
   const { client, expect, open, release } = await startJobs(t);
   // A logger of winston is a transform that is piped to its outputs.

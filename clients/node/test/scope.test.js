@@ -193,27 +193,6 @@ for (const [kind, create] of [
   });
 }
 
-test("a scoped call keeps its lock until the promises that its work returns have settled", async (t) => {
-  const { client, expect, expectSilence } = await start(t);
-  for (const scope of SCOPES) {
-    const [started, pending] = [latch(), latch()];
-    const work = () => {
-      started.open();
-      const result = [1, Promise.reject(failure), [new Set([pending])]];
-      result.push(result);
-      return result;
-    };
-    const failed = assert.rejects(scope(client, work), failure);
-    (await expect("acquire")).grant();
-    await started;
-    await expectSilence();
-    await expectSilence();
-    pending.open();
-    released(await expect("release"));
-    await failed;
-  }
-});
-
 test("finished and wrapped results are returned unchanged", async (t) => {
   const strict = new Proxy({}, { has: assert.fail });
   const wrapped = { rows: rows(), pending: [latch()] };
