@@ -5,7 +5,7 @@ import tls from "node:tls";
 import type { Node } from "./node.js";
 import { IS_BUN, IS_NODE, MAX_POLLS } from "./runtime.js";
 import { now } from "./time.js";
-import { defer } from "./timer.js";
+import { polled } from "./timer.js";
 import { agentOf, BUN_CONNECT_FAILURE, preventResend } from "./undocumented.js";
 
 const IDLE_TIMEOUT_MS = 30_000;
@@ -99,7 +99,8 @@ export class Agents {
   /** The first turn of the event loop may read only what precedes a connection's end. Idle timeouts also fire. */
   async #readIdle(): Promise<void> {
     const start = now();
-    await new Promise<void>((resolve) => defer(() => defer(resolve)));
+    await polled();
+    await polled();
     this.#readAt = now();
     const wasBlockedAgain = this.#readAt - start >= UNREAD_AFTER_MS;
     for (const socket of this.#idle()) {

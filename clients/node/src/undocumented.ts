@@ -18,9 +18,12 @@ function showsPipe(stream: Stream): boolean {
   return stream.listenerCount("unpipe") > 0;
 }
 
-/** Without this id, a worker that has exited counts as running, so work that returns one fails. */
-export function hasExited(worker: Worker): boolean {
-  return worker.threadId === -1;
+/**
+ * Older versions of Node have no `threadName`, and Deno keeps the id. Without either sign, a worker that has exited
+ * counts as running, so work that returns one fails.
+ */
+export function hasExited(worker: Worker & { threadName?: string | null }): boolean {
+  return worker.threadId === -1 || worker.threadName === null;
 }
 
 /**

@@ -1,9 +1,10 @@
 // Runs work that blocks the event loop from its first statement. Usage: busy-worker.js SCENARIO CONFIG OPTIONS
 import { read, readFileSync, writeSync } from "node:fs";
+import { text } from "node:stream/consumers";
 import { Client } from "ticketing-client";
 
 const [scenario, ...rest] = process.argv.slice(2);
-const [config, options] = rest.map((text) => JSON.parse(text));
+const [config, options] = rest.map((json) => JSON.parse(json));
 const print = (line) => writeSync(1, `${line}\n`);
 const connect = () => new Client({ ...config, onWarning: (message) => print(`warning: ${message}`) });
 
@@ -29,6 +30,7 @@ const scenarios = {
       blockWhile(() => isUnchanged(ticket));
     }),
   untilEndOfInput: () => connect().withLock("k", options, blockUntilEndOfInput),
+  withoutBlocking: () => connect().withLock("k", () => text(process.stdin)),
   async beforeOtherWork() {
     // The other work starts after the release was called, and before it is sent.
     await connect().withLock("k", () => void setImmediate(blockUntilEndOfInput));

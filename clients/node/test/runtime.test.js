@@ -309,3 +309,11 @@ test("an exit while a job is being recorded is not a success", async (t) => {
   assert.equal(code, runtime === "bun" ? 0 : 82);
   assert.match(stderr, /its success may not be recorded/);
 });
+
+for (const kind of ["process", "worker"]) {
+  const skip = kind === "worker" && runtime === "bun" && "Bun can crash when a worker ends";
+  test(`a returned ${kind} is running until it exits`, { skip }, async () => {
+    const { stdout } = await execute("running-worker.js", [kind]);
+    assert.equal(stdout, "true undefined\n");
+  });
+}

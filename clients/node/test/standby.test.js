@@ -225,17 +225,19 @@ describe("while the event loop is blocked", { concurrency: 2, timeout: 300_000 }
 });
 
 test("the standby leaves a slow renewal to an event loop that runs", async (t) => {
-  const { client, expect } = await start(t);
-  const pending = client.acquire("k");
+  const { urls, expect } = await start(t);
+  const { output, unblock } = run(t, "withoutBlocking", { urls });
   (await expect("acquire")).grant(7n, DUE);
-  const ticket = await pending;
   // Each attempt times out after 2 s. The standby would start at the first node within 1.5 s.
   const attempts = [await expect("renew"), await expect("renew")];
   assert.deepEqual(
     attempts.map(({ node }) => node),
     ["a", "b"],
   );
-  assert.equal(ticket.signal.aborted, false);
+  attempts[1].grant();
+  unblock();
+  released(await expect("release"));
+  assert.equal((await output).at(-1), "succeeded");
 });
 
 test("a late result of the standby does not reach the next ticket in the seat", () => {
