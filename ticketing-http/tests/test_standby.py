@@ -8,7 +8,7 @@ import time
 import unittest
 from pathlib import Path
 
-from deployment import ADMIN, CLIENT, HOST, HTTP, SECRET, TIMEOUT, Deployment, eventually
+from deployment import ADMIN, HOST, HTTP, SECRET, TIMEOUT, Deployment, eventually
 from libraries import CLIENTS, run
 
 LEASE = 6
@@ -98,7 +98,8 @@ class SynchronousWork(unittest.TestCase):
             run(site.dir, *command.split())
             with socket.create_server(("127.0.0.1", 0)) as probe:
                 port = probe.getsockname()[1]
-            site.serve(1, f"--listen={HOST}:{CLIENT + 1}", f"--listen-http=127.0.0.1:{port}", *site.options)
+            site.options.append(f"--listen-http=127.0.0.1:{port}")
+            site.start_node(1, has_http=False)
             eventually(lambda: socket.create_connection(("127.0.0.1", port)).close() is None)
             variables = {"TICKETING_URL": f"https://localhost:{port}", "NODE_EXTRA_CA_CERTS": str(site.dir / "ca.pem")}
             self.assert_keeps_locks(Holders(site, RUNTIMES, **variables))
