@@ -138,9 +138,9 @@ impl Plan {
         let usable = less_drift(lease);
         for (name, needed) in [("budget", budget), ("grace", needed_for_grace)] {
             if needed > usable {
+                let alternative = if lease < MAX_LEASE { " or raise --lease" } else { "" };
                 return Err(format!(
-                    "--{name} needs {}, but a lease of {} provides only {}; lower --{name} or raise \
-                     --lease",
+                    "--{name} needs {}, but a lease of {} provides only {}; lower --{name}{alternative}",
                     seconds(needed),
                     seconds(lease),
                     seconds(usable)

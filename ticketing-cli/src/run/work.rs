@@ -48,8 +48,6 @@ pub(crate) struct End {
     pub(crate) interrupted: Option<Interrupt>,
     /// The command failed after a Ctrl-C that only its own process group received.
     pub(crate) failed_after_ctrl_c: bool,
-    /// The command was asked to exit, so even its success does not show that its work is complete.
-    pub(crate) was_interrupted: bool,
     /// The time at which `run` noticed the exit.
     pub(crate) seen_at: Instant,
     pub(crate) others: Leftovers,
@@ -202,7 +200,6 @@ impl<'a> Work<'a> {
             lease_over: state.is_lease_over() || others == Leftovers::StillRunning,
             interrupted,
             failed_after_ctrl_c,
-            was_interrupted: state == State::Interrupted,
             seen_at,
             others,
             stopped: mem::take(&mut self.guard.signalled),

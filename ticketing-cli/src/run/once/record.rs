@@ -20,7 +20,8 @@ use crate::lock::signals::Signals;
 use crate::run::context::Run;
 use crate::run::guard::Guard;
 use crate::run::job::PlannedJob;
-use crate::run::release::LEFTOVERS;
+use crate::run::lifecycle::State;
+use crate::run::release::{LEASE_ENDED, LEFTOVERS};
 use crate::run::work;
 
 /// How long the record of a finished command is attempted in spite of a signal.
@@ -64,7 +65,7 @@ impl Run<'_> {
             self.record_failure(held, &mut job, &reason).await;
             return false;
         }
-        let was_asked_to_stop = end.was_interrupted;
+        let was_asked_to_stop = end.state == State::Interrupted;
         if was_asked_to_stop {
             if !self.args.once.at_most_once {
                 self.warn(&format!("number {number} stays due, because the command was asked to stop"));
@@ -190,7 +191,7 @@ impl Run<'_> {
         } else if held.is_at_max_hold(self.plan) {
             MAX_HOLD_REASON
         } else {
-            "stopped as the lease ended"
+            LEASE_ENDED
         }
     }
 }
