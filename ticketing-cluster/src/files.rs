@@ -40,13 +40,21 @@ pub(crate) fn read_existing(path: &Path) -> io::Result<Option<Vec<u8>>> {
 
 /// Replaces a file in the state directory atomically and durably.
 pub(crate) fn replace_file(path: &Path, bytes: &[u8]) -> io::Result<()> {
+    replace_file_with(path, |file| file.write_all(bytes))
+}
+
+/// Like [`replace_file`], for contents that depend on the new file.
+pub(crate) fn replace_file_with(
+    path: &Path,
+    write: impl FnOnce(&mut File) -> io::Result<()>,
+) -> io::Result<()> {
     let temporary = path.with_extension("new");
     if temporary.symlink_metadata().is_ok() {
         fs::remove_file(&temporary).map_err(at(&temporary))?;
     }
     let mut file = File::create_new(&temporary).map_err(at(&temporary))?;
     inherit_owner(&temporary);
-    file.write_all(bytes).and_then(|()| file.sync_all()).map_err(at(&temporary))?;
+    write(&mut file).and_then(|()| file.sync_all()).map_err(at(&temporary))?;
     fs::rename(&temporary, path).map_err(at(&temporary))?;
     sync_directory(path.parent().expect("the file is in the state directory"))
 }

@@ -1,5 +1,6 @@
 //! `ticketing cluster`.
 
+mod adopt;
 pub(crate) mod args;
 mod demo;
 mod expiry;
@@ -34,6 +35,7 @@ pub(crate) fn cluster(args: &ClusterArgs) -> Result<u8, Failure> {
         ClusterCommand::Init(args) => provision::init(args)?,
         ClusterCommand::Issue(args) => provision::issue(args)?,
         ClusterCommand::Renew(args) => provision::renew(args)?,
+        ClusterCommand::Adopt(args) => adopt::adopt(args)?,
         ClusterCommand::Status(args) => return status(args),
         ClusterCommand::Add(args) => Session::new(&args.change)?.add(args.id, &args.peer)?,
         ClusterCommand::Promote(args) => Session::new(&args.change)?.promote(args.id)?,

@@ -56,6 +56,8 @@ fn a_cloned_node_is_logged_and_shown_while_it_runs() {
             .unwrap()
             .success()
     );
+    let mut adopt = cluster.client("cluster adopt --yes --state-dir");
+    assert!(adopt.arg(cluster.path("clone")).status().unwrap().success());
     cluster.start(3, &current());
     let mut command = cluster.client(
         "serve --cluster cluster.toml --node 3 --state-dir clone --listen 127.0.0.1:0 --listen-peers 127.0.0.1:0",

@@ -34,7 +34,7 @@ pub(crate) use self::memory::Memory;
 pub(crate) use self::recovery::{Scan, segments};
 use self::sync::Syncs;
 pub use self::watermark::Watermark;
-pub(crate) use self::watermark::{LOST, Mark, WatermarkFile};
+pub(crate) use self::watermark::{LOST, Mark, WatermarkFile, is_copy};
 use crate::raft_types::{RaftEntry, RaftLogId, RaftVote, TypeConfig, to_raft_entry};
 use crate::record::{Place, Record};
 

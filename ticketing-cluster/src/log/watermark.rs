@@ -6,9 +6,15 @@
 //!
 //! Raising it only writes to the page cache, because a second fsync would double the commit latency. It is
 //! therefore exact after a process crash, and up to [`SYNC_INTERVAL`] behind after a power loss.
+//!
+//! The file also records its own birth time, which reveals a copy of the directory. No other file suits that:
+//!
+//! - It changes with every write to the log, so a restore that skips unchanged files, as rsync does, replaces it.
+//! - Every start replaces it. A release before 0.3.0 thereby drops the birth time instead of leaving an outdated one,
+//!   and an overlay file system never has to copy it up for a write.
 
 use std::fs::File;
-use std::io::{self, ErrorKind};
+use std::io::{self, ErrorKind, Write as _};
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard};
@@ -16,7 +22,8 @@ use std::time::Duration;
 
 use ticketing_host::owner::open_with;
 
-use crate::files::{at, copy_error, read_existing, replace_file};
+use crate::birth::{self, birth_time};
+use crate::files::{at, copy_error, open_existing, read_existing, replace_file, replace_file_with};
 use crate::record::unsupported;
 
 /// The pause between two syncs of the watermark.
@@ -32,6 +39,8 @@ const VERSION: u8 = 1;
 /// them.
 const LATEST_AT: usize = 0;
 const STABLE_AT: usize = 4096;
+/// The birth time (u128) follows in a page that is never written again. Without one, the file ends after the marks.
+const BIRTH_AT: usize = 8192;
 
 /// Stores the highest [position](super::Journal::position) that has been synced.
 pub trait Watermark: Send + Sync + 'static {
@@ -91,6 +100,32 @@ impl Mark {
     }
 }
 
+/// Returns whether the watermark file is a copy of the one that a node wrote. Without two birth times, it is not.
+pub(crate) fn is_copy(path: &Path) -> io::Result<bool> {
+    // Both times come from one open file, because a node that is starting replaces it.
+    let Some(file) = open_existing(path)? else { return Ok(false) };
+    let actual = birth_time(&file.metadata().map_err(at(path))?);
+    let mut bytes = [0; 16];
+    let recorded = match file.read_exact_at(&mut bytes, BIRTH_AT as u64) {
+        Ok(()) => Some(u128::from_be_bytes(bytes)),
+        Err(error) if error.kind() == ErrorKind::UnexpectedEof => None,
+        Err(error) => return Err(at(path)(error)),
+    };
+    Ok(birth::is_copy(recorded, actual).unwrap_or(false))
+}
+
+fn contents(mark: Mark, born: Option<u128>) -> Vec<u8> {
+    let mut bytes = vec![0; STABLE_AT + Mark::LEN];
+    for start in [LATEST_AT, STABLE_AT] {
+        bytes[start..][..Mark::LEN].copy_from_slice(&mark.encode());
+    }
+    if let Some(born) = born {
+        bytes.resize(BIRTH_AT, 0);
+        bytes.extend(born.to_be_bytes());
+    }
+    bytes
+}
+
 /// A watermark in a file.
 pub(crate) struct WatermarkFile {
     path: PathBuf,
@@ -102,13 +137,21 @@ pub(crate) struct WatermarkFile {
 }
 
 impl WatermarkFile {
-    /// Durably replaces the file with one that contains `mark`. Blocks.
+    /// Durably replaces the file with one that contains `mark` and is not a [copy](is_copy). Blocks.
     pub(crate) fn create(path: PathBuf, mark: Mark) -> io::Result<Self> {
-        let mut bytes = vec![0; STABLE_AT + Mark::LEN];
-        for start in [LATEST_AT, STABLE_AT] {
-            bytes[start..][..Mark::LEN].copy_from_slice(&mark.encode());
+        let mut born = None;
+        replace_file_with(&path, |file| {
+            born = birth_time(&file.metadata()?);
+            file.write_all(&contents(mark, born))
+        })?;
+        // Some network and FUSE file systems change the time on a write or a rename. Every restart would then be refused.
+        if is_copy(&path)? {
+            born = None;
+            replace_file(&path, &contents(mark, born))?;
         }
-        replace_file(&path, &bytes)?;
+        if born.is_none() {
+            tracing::info!(path = %path.display(), "a restored backup cannot be recognized on this file system");
+        }
         let file = open_with(File::options().write(true), &path).map_err(at(&path))?;
         Ok(Self { path, file, latest: Mutex::new(Ok(mark)), durable: Mutex::new(mark.position) })
     }

@@ -15,7 +15,7 @@ use ticketing_proto::lock::Checkpoints;
 use crate::config::{NodeConfig, Storage};
 use crate::environment::Environment;
 use crate::files::{at, check_writable, inherit_owners, sync_ancestors, sync_directory, sync_existing};
-use crate::log::{Disk, LogHeader, Mark, Memory, Scan, WatermarkFile, segments};
+use crate::log::{Disk, LogHeader, Mark, Memory, Scan, WatermarkFile, is_copy, segments};
 use crate::opened::{Opened, check_complete, check_synced};
 use crate::record::BASE_LEVEL;
 use crate::state::{
@@ -66,6 +66,30 @@ pub fn read_checkpoints(directory: &Path) -> io::Result<Option<Checkpoints>> {
         return Err(at(directory)(io::Error::new(ErrorKind::NotFound, "the Raft log is missing")));
     }
     replay_checkpoints(latest, scan.purged, &scan.entries.unwrap_or_default()).map_err(at(directory))
+}
+
+/// Lets a stopped node start from a copy of its state directory. Returns `false`, and changes nothing, if the node
+/// would not take the directory for a copy. Blocks.
+///
+/// This is safe only if the original has not run since the copy was made, and never runs again. A crash leaves the
+/// directory either adopted or unchanged. The next start still checks the log for lost data.
+///
+/// # Errors
+/// Fails if the directory has no Raft log, is in use, or cannot be read or written.
+#[doc(hidden)]
+pub fn adopt_copy(directory: &Path) -> io::Result<bool> {
+    let log = directory.join(LOG);
+    if segments(&log)?.is_empty() {
+        let why = "there is no Raft log, so this is not a node's state directory";
+        return Err(at(directory)(io::Error::new(ErrorKind::InvalidInput, why)));
+    }
+    let _lock = Disk::lock(&log)?;
+    inherit_owners(&log)?;
+    let path = directory.join(WATERMARK);
+    match Mark::read(&path)? {
+        Some(mark) if is_copy(&path)? => WatermarkFile::create(path, mark).map(|_| true),
+        _ => Ok(false),
+    }
 }
 
 fn open_blocking(config: &NodeConfig) -> io::Result<Opened> {
@@ -141,6 +165,7 @@ fn read(directory: &Path, config: &NodeConfig) -> io::Result<Scan> {
     let scan = Scan::of(&directory.join(LOG))?;
     if let Some(header) = &scan.header {
         header.check(directory, &config.cluster.name, config.id)?;
+        check_not_a_copy(directory)?;
     }
     let snapshot = SnapshotFile::new(directory);
     let applied = snapshot.verify().map_err(at(&snapshot.path()))?;
@@ -150,4 +175,19 @@ fn read(directory: &Path, config: &NodeConfig) -> io::Result<Scan> {
     let synced = mark.filter(is_for_log).map_or(0, |mark| mark.position);
     check_synced(scan.end.unwrap_or(0), synced).map_err(at(directory))?;
     Ok(scan)
+}
+
+/// Rejects a copy, because the original may have voted and stored entries since it was made (`CL-18`).
+fn check_not_a_copy(directory: &Path) -> io::Result<()> {
+    if !is_copy(&directory.join(WATERMARK))? {
+        return Ok(());
+    }
+    let shown = directory.display();
+    let message = format!(
+        "{shown} is a copy, such as a restored backup, so this node could grant held locks again and repeat tokens. \
+         Follow \"Replace a node\" in docs/operating.md, or \"Restore a cluster\" if no quorum remains. If you have \
+         moved the directory, run `ticketing cluster adopt --state-dir {shown}`, which is safe only if the original \
+         has not run since the copy was made"
+    );
+    Err(io::Error::new(ErrorKind::InvalidInput, message))
 }

@@ -1,5 +1,6 @@
 //! openraft's storage suite and crash recovery.
 
+mod copies;
 mod order;
 mod released;
 mod watermark;

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use ticketing_cluster::{Node, Order, Proposal, Role};
+use ticketing_cluster::{Node, Order, Proposal, Role, adopt_copy};
 use tokio::time::Duration;
 
 use crate::world::{World, client, grant, grants, peer};
@@ -164,6 +164,8 @@ async fn a_node_restored_from_a_backup_stops_and_the_leader_continues() {
     world.stop(restored).await;
     std::fs::remove_dir_all(&state).unwrap();
     std::fs::rename(&backup, &state).unwrap();
+    // The node cannot tell this from a disk snapshot.
+    adopt_copy(&state).unwrap();
     world.start(restored).await;
     world.role(restored, |role| matches!(role, Role::WithoutState { .. })).await;
     world.grant(&[leader], "c").await;
@@ -209,6 +211,7 @@ async fn a_lagging_node_installs_a_snapshot_and_tokens_keep_increasing() {
     std::fs::rename(state.join("snapshot"), before.join("snapshot")).unwrap();
     std::fs::remove_dir_all(&state).unwrap();
     std::fs::rename(&before, &state).unwrap();
+    adopt_copy(&state).unwrap();
     for id in [1, 2] {
         world.start(id).await;
     }

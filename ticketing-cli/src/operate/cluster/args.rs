@@ -1,5 +1,7 @@
 //! The command line of `ticketing cluster`.
 
+use std::path::PathBuf;
+
 use clap::{Args, Subcommand};
 
 use crate::operate::args::EndpointArgs;
@@ -7,8 +9,8 @@ use crate::provision::args::{InitArgs, IssueArgs, RenewArgs};
 
 /// Set up a cluster, show its health and manage membership.
 ///
-/// `init`, `issue` and `renew` only write files. `status` and the changes use the admin API (`ticketing serve
-/// --admin`) of any node, which forwards requests to the leader. Changes require confirmation. The leader
+/// `init`, `issue`, `renew` and `adopt` only write files. `status` and the changes use the admin API (`ticketing
+/// serve --admin`) of any node, which forwards requests to the leader. Changes require confirmation. The leader
 /// rejects a change that would lose quorum.
 #[derive(Args, Debug)]
 #[command(after_long_help = EXIT_CODES)]
@@ -28,12 +30,32 @@ pub(crate) enum ClusterCommand {
     Init(InitArgs),
     Issue(IssueArgs),
     Renew(RenewArgs),
+    Adopt(AdoptArgs),
     Status(StatusArgs),
     Add(AddArgs),
     Promote(PromoteArgs),
     Remove(RemoveArgs),
     Replace(ReplaceArgs),
     Transfer(TransferArgs),
+}
+
+/// Accept a stopped node's state directory after you have moved it.
+///
+/// A node refuses to start from a copy of its directory. This command accepts one copy, so a later copy is refused
+/// again.
+///
+/// It is safe only if the original has not run since the copy was made, and never runs again. Never adopt a
+/// backup: the cluster could grant held locks again and repeat fencing tokens. Replace the node instead.
+#[derive(Args, Debug)]
+#[command(after_long_help = ADOPT_EXIT_CODES)]
+pub(crate) struct AdoptArgs {
+    /// The node's state directory, in its new place
+    #[arg(long, value_name = "DIR")]
+    pub(crate) state_dir: PathBuf,
+
+    /// Skip the confirmation prompt
+    #[arg(short, long)]
+    pub(crate) yes: bool,
 }
 
 /// Show cluster health and check that one node can stop safely.
@@ -163,6 +185,13 @@ Exit codes:
   75  the change was rejected, or you declined the prompt
   76  the outcome is unknown; check `ticketing cluster status`
   77  wrong or missing admin token, or the server's certificate was rejected";
+
+const ADOPT_EXIT_CODES: &str = "\
+Exit codes:
+  0   the directory was adopted, or did not need it
+  64  invalid arguments, or the directory is not a node's
+  71  the node is running, or the directory cannot be read or written
+  75  you declined the prompt";
 
 const STATUS_EXIT_CODES: &str = "\
 Exit codes:

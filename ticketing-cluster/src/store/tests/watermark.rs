@@ -8,7 +8,7 @@ use crate::log::Watermark as _;
 const LOST_DATA: &str = "the Raft log has lost entries or a vote";
 
 /// Returns a directory whose log has synced [`records`] and then a vote, and the length of its only segment.
-async fn synced() -> (TempDir, usize) {
+pub(super) async fn synced() -> (TempDir, usize) {
     let directory = directory_with(&[(0, &segment(10))]);
     let Opened { mut log, closed, .. } = open(&config(directory.path())).await.unwrap();
     log.save_vote(&Ballot { term: 4, node: 1, is_won: false }.into()).await.unwrap();
@@ -18,7 +18,7 @@ async fn synced() -> (TempDir, usize) {
     (directory, len)
 }
 
-fn edit(directory: &TempDir, file: &str, edit: impl FnOnce(&mut Vec<u8>)) {
+pub(super) fn edit(directory: &TempDir, file: &str, edit: impl FnOnce(&mut Vec<u8>)) {
     let path = directory.path().join(file);
     let mut bytes = fs::read(&path).unwrap();
     edit(&mut bytes);

@@ -1,0 +1,31 @@
+//! Distinguishes a file from its copies.
+
+use std::fs::Metadata;
+use std::time::UNIX_EPOCH;
+
+/// Returns a file's birth time in nanoseconds since 1970, if the file system records it.
+///
+/// A copy has a birth time of its own. Renaming a file, writing to it, or changing its owner or mode has no effect.
+pub(crate) fn birth_time(metadata: &Metadata) -> Option<u128> {
+    let nanos = metadata.created().ok()?.duration_since(UNIX_EPOCH).ok()?.as_nanos();
+    (nanos > 0).then_some(nanos)
+}
+
+/// Returns whether a file that has recorded its own birth time is a copy, or `None` unless both times exist.
+pub(crate) fn is_copy(recorded: Option<u128>, actual: Option<u128>) -> Option<bool> {
+    Some(recorded? != actual?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn birth_times_are_compared_only_if_both_exist() {
+        assert_eq!(is_copy(Some(7), Some(7)), Some(false));
+        assert_eq!(is_copy(Some(7), Some(8)), Some(true));
+        assert_eq!(is_copy(Some(8), Some(7)), Some(true));
+        assert_eq!(is_copy(Some(7), None), None);
+        assert_eq!(is_copy(None, Some(7)), None);
+    }
+}
