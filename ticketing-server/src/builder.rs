@@ -7,6 +7,7 @@ use std::path::PathBuf;
 
 use ticketing_cluster::ClusterConfig;
 use ticketing_program::{Failure, HTTP_OPTIONS, OPTIONS, Settings, Source, resolve, resolve_http};
+use ticketing_proto::address::HostPort;
 use ticketing_tokio::Secret;
 use tracing::warn;
 
@@ -16,13 +17,16 @@ use crate::node::{ClusterSource, Membership};
 use crate::server::{self, Server};
 
 /// The options of the shared table that configure the `ticketing` process rather than its server.
-const PROCESS_OPTIONS: [&str; 4] = ["check-config", "in-memory", "log-format", "log-level"];
+const PROCESS_OPTIONS: [&str; 3] = ["check-config", "log-format", "log-level"];
 
 /// Configures and starts a [`Server`]. [`start`](Self::start) validates all options.
 ///
-/// The defaults are those of `ticketing serve`, except for the address and the number of threads. Unlike that command,
-/// the builder also starts a server without a state directory, or with an admin API that has no TLS or, on loopback, no
-/// token.
+/// The defaults are those of `ticketing serve`, except for the address and the number of threads. A test server on free
+/// ports needs no options. Once any address for clients has a port other than 0, the rules of that command apply:
+///
+/// - The server needs a [state directory](Self::state_dir), or the option `in-memory`.
+/// - If clients need a secret, the admin API needs the option `admin-token-file`.
+/// - Beyond loopback, the admin API needs TLS, or the option `http-allow-plaintext`.
 #[derive(Clone, Default, Debug)]
 #[must_use = "a builder does nothing until `start` is called"]
 pub struct Builder {
@@ -61,7 +65,8 @@ impl Builder {
 
     /// Sets the directory for persistent state, which a cluster node requires. It is created if it is missing.
     ///
-    /// Without one, a restart forgets held locks and can grant them again.
+    /// Without one, a restart forgets held locks and can grant them again. A server on a fixed port accepts that only
+    /// with the option `in-memory`.
     pub fn state_dir(self, path: impl Into<PathBuf>) -> Self {
         self.option("state-dir", path.into())
     }
@@ -151,7 +156,9 @@ impl Builder {
             None if listen_peers.is_some() => return Err(Failure::usage("listen_peers requires a cluster")),
             None => None,
         };
-        Config::new(settings, resolve_http(&source, |_| None, &no_file)?, membership)
+        let config = Config::new(settings, resolve_http(&source, |_| None, &no_file)?, membership)?;
+        check_safe_defaults(&config)?;
+        Ok(config)
     }
 
     fn source(&self) -> Result<Source, Failure> {
@@ -168,8 +175,37 @@ impl Builder {
     }
 }
 
+/// Applies the checks of `ticketing serve`, except to a test server on free ports.
+fn check_safe_defaults(config: &Config) -> Result<(), Failure> {
+    let settings = &config.settings;
+    if !has_fixed_port(config) {
+        return if settings.is_in_memory { settings.check_state_choice() } else { Ok(()) };
+    }
+    if settings.state_dir.is_none() && !settings.is_in_memory {
+        return Err(Failure::usage(
+            "the server has a fixed port but no state directory, so a restart would forget held locks and could grant \
+             them again; call `Builder::state_dir`, or `.option(\"in-memory\", \"true\")` for a test server",
+        ));
+    }
+    settings.check_safe_defaults()
+}
+
+/// Returns whether clients would reach the server at the same address after a restart.
+fn has_fixed_port(Config { settings, http, node, .. }: &Config) -> bool {
+    let others = settings.listen_over.iter().map(|(_, address)| address);
+    let mut ports: Vec<u16> =
+        settings.listen.iter().chain(others).chain(&http.listen).map(SocketAddr::port).collect();
+    if let Some(setup) = node
+        && !settings.is_listen_given
+    {
+        ports.extend(HostPort::split(&setup.node.client).and_then(|parts| parts.port.parse::<u16>().ok()));
+    }
+    ports.iter().any(|&port| port != 0)
+}
+
+/// Warns of what [`check_safe_defaults`] allows a test server.
 fn warn_if_unsafe(settings: &Settings) {
-    if settings.state_dir.is_none() {
+    if settings.state_dir.is_none() && !settings.is_in_memory {
         warn!(
             "no state directory is set, so a restart forgets held locks and can grant them again; set --state-dir"
         );
@@ -184,7 +220,6 @@ fn warn_if_unsafe(settings: &Settings) {
 fn unknown(name: &str) -> Failure {
     let advice = match name {
         "cluster" | "node" => "call `Builder::cluster_file`",
-        "in-memory" => "it keeps its state in memory unless you call `Builder::state_dir`",
         "listen-peers" => "call `Builder::listen_peers`",
         "secret" => "call `Builder::secret`",
         "log-format" | "log-level" => "configure your program's `tracing` subscriber",

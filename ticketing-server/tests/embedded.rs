@@ -10,6 +10,7 @@ use ticketing_server::{
     Builder, ClusterConfig, ErrorKind, NodeAddresses, NotReady, Secret, Security, Server,
 };
 use ticketing_tokio::{AcquireOptions, Client, ClientBuilder};
+use tokio::net::TcpSocket;
 use tokio::time::timeout;
 
 const ANY_PORT: &str = "127.0.0.1:0";
@@ -180,6 +181,59 @@ fn secret_set_in_code_is_required_and_never_printed() {
     assert_eq!([acquire(&server, ""), acquire(&server, SECRET)], [401, 200]);
 }
 
+/// Returns a port that stays reserved. A server can bind it, because the socket never listens.
+fn fixed_port() -> (TcpSocket, String) {
+    let socket = TcpSocket::new_v4().unwrap();
+    socket.set_reuseaddr(true).unwrap();
+    socket.bind(ANY_PORT.parse().unwrap()).unwrap();
+    let address = socket.local_addr().unwrap().to_string();
+    (socket, address)
+}
+
+fn assert_refused(builder: Builder, cause: &str) {
+    let error = builder.start().unwrap_err();
+    assert!(error.kind() == ErrorKind::Config && error.to_string().contains(cause), "{cause}: {error}");
+}
+
+#[test]
+fn a_fixed_port_needs_a_state_directory_or_in_memory() {
+    for option in ["listen", "listen-http", "listen-v3", "listen-t2"] {
+        let (_reserved, address) = fixed_port();
+        let directory = tempfile::tempdir().unwrap();
+        let builder = || Server::builder().listen(ANY_PORT).option(option, &address);
+        assert_refused(builder(), "`Builder::state_dir`");
+        assert_refused(builder().option("in-memory", "false"), "`Builder::state_dir`");
+        assert_refused(builder().option("in-memory", "true").state_dir(directory.path()), "conflicts");
+        drop(builder().option("in-memory", "true").start().unwrap());
+        drop(builder().state_dir(directory.path()).start().unwrap());
+    }
+    drop(Server::builder().option("in-memory", "true").start().unwrap());
+}
+
+#[test]
+fn a_fixed_port_needs_a_protected_admin_api() {
+    let (_reserved, client) = fixed_port();
+    let directory = tempfile::tempdir().unwrap();
+    let (file, token) = (directory.path().join("token"), "a second horse and its battery");
+    fs::write(&file, token).unwrap();
+    let secret = || Secret::new(SECRET.as_bytes());
+    let standalone = Server::builder().listen(&client).option("in-memory", "true");
+    // A node listens on its `client` address by default.
+    let own = NodeAddresses { id: 1, peer: ANY_PORT.into(), client, client_t2: None };
+    let cluster = ClusterConfig::new("test".into(), vec![own], Security::Secret(secret()));
+    let node = Server::builder().cluster(cluster, 1).state_dir(directory.path().join("state"));
+    for builder in [standalone, node] {
+        drop(builder.clone().admin(ANY_PORT).start().unwrap());
+        let builder = builder.secret(secret()).admin(ANY_PORT);
+        assert_refused(builder.clone(), "add --admin-token-file");
+        let builder = builder.option("admin-token-file", &file);
+        assert_refused(builder.clone().admin("0.0.0.0:0"), "sent unencrypted");
+        let server = builder.start().unwrap();
+        let status = |token| request(server.admin_addr(), "GET /metrics", token, "");
+        assert_eq!([status(""), status(token)], [401, 200]);
+    }
+}
+
 #[test]
 fn invalid_options_are_errors_that_name_the_cause() {
     let (new, directory) = (Server::builder, tempfile::tempdir().unwrap());
@@ -188,7 +242,7 @@ fn invalid_options_are_errors_that_name_the_cause() {
         ClusterConfig::new("test".into(), Vec::new(), Security::Secret(Secret::new(SECRET.as_bytes())));
     for (builder, cause) in [
         (new().option("max-kyes", "5"), "no option `max-kyes`"),
-        (new().option("in-memory", "true"), "`Builder::state_dir`"),
+        (new().option("in-memory", "true").state_dir(directory.path()), "--in-memory conflicts"),
         (new().option("log-level", "debug"), "`tracing` subscriber"),
         (new().option("check-config", "true"), "no option `check-config`"),
         (new().option("max-keys", "0"), "--max-keys: 0 is not"),
@@ -201,7 +255,6 @@ fn invalid_options_are_errors_that_name_the_cause() {
         (new().cluster_file(directory.path().join("missing.toml"), 1), "missing.toml"),
         (node(directory.path(), &[]).state_dir(""), "the path is empty"),
     ] {
-        let error = builder.start().unwrap_err();
-        assert!(error.kind() == ErrorKind::Config && error.to_string().contains(cause), "{cause}: {error}");
+        assert_refused(builder, cause);
     }
 }

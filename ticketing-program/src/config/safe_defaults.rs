@@ -1,4 +1,4 @@
-//! What the server binaries refuse unless an option allows it. An embedded server leaves this to its program.
+//! What a server refuses unless an option allows it.
 
 use std::net::SocketAddr;
 
@@ -39,7 +39,11 @@ impl Settings {
         )))
     }
 
-    fn check_state_choice(&self) -> Result<(), Failure> {
+    /// Checks that the server has either a state directory or `--in-memory`.
+    ///
+    /// # Errors
+    /// Fails if it has both or neither, or if the directory has an unexpanded `~`.
+    pub fn check_state_choice(&self) -> Result<(), Failure> {
         match (&self.state_dir, self.is_in_memory) {
             (Some(path), false) => check_expanded(path),
             (None, true) => Ok(()),
