@@ -4,7 +4,6 @@ use std::fmt::{self, Write as _};
 
 /// Displays untrusted text safely by escaping non-printable characters, including control characters, line
 /// and paragraph separators, and direction marks. Text in any script is displayed unchanged.
-#[doc(hidden)]
 pub struct Escaped<'a>(pub &'a str);
 
 impl fmt::Display for Escaped<'_> {
@@ -17,7 +16,6 @@ impl fmt::Display for Escaped<'_> {
 }
 
 /// Displays a key like [`Escaped`], in a form that [`unescape_key`] reverses.
-#[doc(hidden)]
 pub struct EscapedKey<'a>(pub &'a str);
 
 impl fmt::Display for EscapedKey<'_> {
@@ -27,7 +25,6 @@ impl fmt::Display for EscapedKey<'_> {
 }
 
 /// Replaces each `\u{HEX}` in `text` with its character. Other backslashes are ordinary characters.
-#[doc(hidden)]
 #[must_use]
 pub fn unescape_key(text: &str) -> String {
     unescape(text, unicode_escape)

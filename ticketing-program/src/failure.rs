@@ -11,7 +11,6 @@ pub const INTERNAL: u8 = 70;
 pub const SYSTEM: u8 = 71;
 
 /// Returns the shell's exit code for termination by `signal`: 128 plus the signal number.
-#[doc(hidden)]
 #[must_use]
 pub fn by_signal(signal: i32) -> u8 {
     u8::try_from(128 + signal).unwrap_or(u8::MAX)
@@ -47,7 +46,6 @@ impl Failure {
 ///
 /// # Errors
 /// Fails with [`SYSTEM`] on any other error.
-#[doc(hidden)]
 pub fn output(text: fmt::Arguments<'_>) -> Result<(), Failure> {
     unless_closed(try_report(text)).map(drop)
 }
@@ -56,7 +54,6 @@ pub fn output(text: fmt::Arguments<'_>) -> Result<(), Failure> {
 ///
 /// # Errors
 /// Returns the I/O error, including a broken pipe.
-#[doc(hidden)]
 pub fn try_report(text: fmt::Arguments<'_>) -> io::Result<()> {
     let mut stdout = io::stdout().lock();
     stdout.write_fmt(text).and_then(|()| stdout.flush())
@@ -66,7 +63,6 @@ pub fn try_report(text: fmt::Arguments<'_>) -> io::Result<()> {
 ///
 /// # Errors
 /// Fails with [`SYSTEM`] on any other error.
-#[doc(hidden)]
 pub fn unless_closed(written: io::Result<()>) -> Result<bool, Failure> {
     match written {
         Ok(()) => Ok(true),
@@ -80,7 +76,6 @@ fn unwritable(error: &io::Error) -> Failure {
 }
 
 /// Prints an informational line to stdout, ignoring write errors.
-#[doc(hidden)]
 pub fn print_line(text: fmt::Arguments<'_>) {
     drop(writeln!(io::stdout(), "{text}"));
 }

@@ -73,7 +73,6 @@ pub(crate) struct Log {
 }
 
 /// A handle for flushing the log and changing its level.
-#[doc(hidden)]
 #[derive(Clone, Debug)]
 pub struct LogHandle {
     queue: SyncSender<Job>,
@@ -333,7 +332,6 @@ fn json_line(now: SystemTime, level: Level, fields: &Fields) -> String {
 }
 
 /// Displays text as a JSON string, with all non-printable characters escaped.
-#[doc(hidden)]
 pub struct Json<'a>(pub &'a str);
 
 impl fmt::Display for Json<'_> {

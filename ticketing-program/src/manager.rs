@@ -21,14 +21,12 @@ const STATUS_INTERVAL: Duration = Duration::from_secs(5);
 const NOTIFY_SOCKET: &str = "NOTIFY_SOCKET";
 
 /// Sends `sd_notify(3)` messages to the service manager, if there is one.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug)]
 pub struct Manager {
     is_present: bool,
 }
 
 /// A status snapshot of a server.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug)]
 pub struct Look {
     /// Whether the server is granting locks.

@@ -17,7 +17,6 @@ const CHUNK_LEN: usize = if cfg!(target_os = "linux") { 4096 } else { 512 };
 ///
 /// # Errors
 /// Fails if the thread cannot be spawned.
-#[doc(hidden)]
 pub fn print_ready(line: String) -> Result<(), Failure> {
     start_thread("ready", move || print_line(format_args!("{line}")))
 }
@@ -26,7 +25,6 @@ pub fn print_ready(line: String) -> Result<(), Failure> {
 ///
 /// This needs no thread, because the error may be that none can start. It also avoids the lock of
 /// [`io::Stderr`], which a blocked log thread holds.
-#[doc(hidden)]
 #[must_use]
 pub fn print_failure(program: &str, failure: &Failure) -> u8 {
     let stderr = io::stderr();

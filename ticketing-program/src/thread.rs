@@ -11,7 +11,6 @@ use crate::failure::Failure;
 ///
 /// # Errors
 /// Fails if the OS cannot create the thread.
-#[doc(hidden)]
 pub fn start_thread(name: &str, run: impl FnOnce() + Send + 'static) -> Result<(), Failure> {
     spawn(name, run).map(drop).map_err(Failure::internal)
 }
@@ -21,7 +20,6 @@ pub fn start_thread(name: &str, run: impl FnOnce() + Send + 'static) -> Result<(
 /// # Errors
 /// Fails if no thread can be started, `work` panics, or the runtime shuts down first.
 #[cfg(feature = "admin")]
-#[doc(hidden)]
 pub async fn run_blocking<T: Send + 'static>(
     name: &str,
     work: impl FnOnce() -> T + Send + 'static,

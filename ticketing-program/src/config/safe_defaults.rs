@@ -11,7 +11,6 @@ impl Settings {
     ///
     /// # Errors
     /// Fails with a message that names the option to add or remove.
-    #[doc(hidden)]
     pub fn check_safe_defaults(&self) -> Result<(), Failure> {
         self.check_state_choice()?;
         let Some(admin) = self.admin else { return Ok(()) };
@@ -28,7 +27,6 @@ impl Settings {
     ///
     /// # Errors
     /// Fails on a non-loopback address without TLS, unless `--http-allow-plaintext` is set.
-    #[doc(hidden)]
     pub fn check_encrypted(&self, flag: &str, address: SocketAddr) -> Result<(), Failure> {
         if is_loopback(&address) || self.loaded.tls.is_some() || self.allow_plaintext {
             return Ok(());

@@ -9,7 +9,6 @@ use ticketing_proto::address::without_brackets;
 use ticketing_proto::limits::{DEFAULT_PORT, LeaseSecs};
 
 /// Splits a list at commas and whitespace, skipping empty items.
-#[doc(hidden)]
 pub fn words(text: &str) -> impl Iterator<Item = &str> {
     text.split(|character: char| character == ',' || character.is_whitespace())
         .filter(|word| !word.is_empty())
@@ -35,7 +34,6 @@ pub(crate) fn listen_addresses(text: &str) -> Result<Vec<SocketAddr>, String> {
 }
 
 /// The address of an HTTP server: a port on 127.0.0.1, `host:port`, or a URL without a path.
-#[doc(hidden)]
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub struct HttpAddress {
@@ -97,7 +95,6 @@ pub(crate) fn http_listen_address(text: &str) -> Result<(SocketAddr, bool), Stri
 ///
 /// # Errors
 /// Returns a message that names the invalid value.
-#[doc(hidden)]
 pub fn switch(text: &str) -> Result<bool, String> {
     match text.to_ascii_lowercase().as_str() {
         "true" | "1" | "yes" | "on" => Ok(true),

@@ -28,7 +28,6 @@ const FOR_HOLDERS: [&str; 7] = [
 ];
 
 /// The environment variables that a program reads. Its warnings name variables but never show their values.
-#[doc(hidden)]
 #[derive(Clone, Debug)]
 pub struct KnownVariables {
     read: Vec<String>,

@@ -13,22 +13,17 @@ use super::permissions::permission_warning;
 use crate::failure::Failure;
 
 /// The environment variable that contains the secret.
-#[doc(hidden)]
 pub const SECRET_VARIABLE: &str = "TICKETING_SECRET";
 /// The environment variable that contains the path of the secret file.
 pub(crate) const SECRET_FILE_VARIABLE: &str = "TICKETING_SECRET_FILE";
 /// The environment variables that supply the secret. Remove them from the environment before running a user's command.
-#[doc(hidden)]
 pub const SECRET_VARIABLES: [&str; 2] = [SECRET_VARIABLE, SECRET_FILE_VARIABLE];
 /// The name of the client secret in error messages.
-#[doc(hidden)]
 pub const SECRET: &str = "secret";
 /// The name of the admin token in error messages.
-#[doc(hidden)]
 pub const ADMIN_TOKEN: &str = "admin token";
 
 /// The values of the [`SECRET_VARIABLES`].
-#[doc(hidden)]
 #[derive(Default)]
 pub struct SecretVariables {
     secret: Option<OsString>,
@@ -133,7 +128,6 @@ impl SecretSource {
 ///
 /// # Errors
 /// Fails if there is no `flag` and a variable is empty or both variables are set.
-#[doc(hidden)]
 pub fn secret_source(
     flag: Option<&Path>,
     variables: SecretVariables,

@@ -20,7 +20,6 @@ const MAX_BACKOFF: u32 = 60;
 const MAX_FILE: u64 = 16 << 20;
 
 /// Logs the expiry of a server's certificate, and implements `--reload-on-change`.
-#[doc(hidden)]
 pub struct CredentialWatch {
     credentials: Credentials,
     other_files: Box<dyn Fn() -> Vec<PathBuf> + Send>,

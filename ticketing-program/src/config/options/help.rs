@@ -1,12 +1,10 @@
 //! Help text that all server binaries share.
 
 /// Help text that describes the server's startup output.
-#[doc(hidden)]
 pub const READY: &str =
     "When ready, the server prints its listen addresses on one line to stdout. Logs go to stderr.";
 
 /// Help text that describes signal handling, as unwrapped paragraphs.
-#[doc(hidden)]
 pub const ENDING: &str = "\
 SIGTERM or SIGINT starts a clean shutdown: the server stops accepting connections, notifies its clients and \
 exits with code 0 within 6 s. A second signal exits immediately. The next start restores the held locks, \
@@ -21,7 +19,6 @@ restores the initial level. Under systemd (Type=notify), the server reports read
 status.";
 
 /// Help text on the secret and the exit codes, wrapped to 80 columns.
-#[doc(hidden)]
 pub const NOTES: &str = "\
 The secret cannot be passed as an argument. Name a file with --secret-file or
 TICKETING_SECRET_FILE, or put the secret itself in TICKETING_SECRET. It must be

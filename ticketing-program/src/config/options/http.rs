@@ -6,7 +6,6 @@ use super::{ServerOption, ValueKind};
 use crate::config::values::{http_listen_address, limit};
 
 /// The configuration of the HTTP lock API, as produced by [`resolve_http`](crate::resolve_http).
-#[doc(hidden)]
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub struct HttpSettings {
@@ -25,7 +24,6 @@ impl Default for HttpSettings {
 }
 
 /// The options of the HTTP lock API. They are not part of [`OPTIONS`](super::OPTIONS).
-#[doc(hidden)]
 pub const HTTP_OPTIONS: &[ServerOption] = &[
     ServerOption {
         name: "listen-http",
