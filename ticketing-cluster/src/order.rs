@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::record::{BASE_LEVEL, Member};
+use crate::record::Member;
 
 /// A membership change or leadership transfer, executed by the leader.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -76,14 +76,11 @@ pub struct Report {
     pub log_len: u64,
     /// Conditions that need an operator's attention, such as a slow disk or peer link. Each is a one-line
     /// message that names the cause and the relevant setting.
-    #[serde(default)]
     pub warnings: Vec<String>,
     /// The feature level that the node has applied. The level determines which formats the cluster may use,
     /// and rises once all members support a higher one.
-    #[serde(default = "base_level")]
     pub feature_level: u32,
     /// The highest feature level that the node's binary supports.
-    #[serde(default = "base_level")]
     pub max_feature_level: u32,
     /// When the node's certificates expire. Not serialized, because the report's encoding is positional.
     #[serde(skip)]
@@ -141,8 +138,4 @@ pub struct Surveyed {
     pub silent_millis: Option<u64>,
     /// The node's own report, or the error from requesting it.
     pub report: Result<Report, String>,
-}
-
-fn base_level() -> u32 {
-    BASE_LEVEL.into()
 }
