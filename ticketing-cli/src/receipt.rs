@@ -2,11 +2,11 @@
 
 mod line;
 
-use std::ffi::OsString;
 use std::io::{self, IsTerminal as _};
 use std::path::PathBuf;
 
 use clap::Args;
+use clap::builder::{OsStringValueParser, TypedValueParser as _};
 use ticketing_program::input::{read_text, read_text_from};
 use ticketing_program::{Escaped, print_line, try_report};
 use ticketing_tokio::{Instant, now};
@@ -55,9 +55,9 @@ pub(crate) struct HeldArgs {
     #[arg(value_name = "KEY")]
     pub(crate) key: String,
 
-    /// Accepted only to explain the mistake without echoing a secret.
-    #[arg(hide = true)]
-    misplaced: Vec<OsString>,
+    /// Accepted only to explain the mistake without echoing a secret, which is discarded.
+    #[arg(hide = true, value_parser = OsStringValueParser::new().map(drop))]
+    misplaced: Vec<()>,
 
     /// Read the output of `ticketing acquire` from FILE, not standard input
     #[arg(long, value_name = "FILE")]
