@@ -1,4 +1,4 @@
-//! Replays admin API transcripts of the last release. `ticketing-program/tests/fixtures/README.md` has their format.
+//! Replays admin API transcripts of 0.1.13. `ticketing-program/tests/fixtures/README.md` has their format.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{BufRead as _, BufReader, Write as _};
@@ -153,7 +153,7 @@ fn replay(transcript: &str, server: &str, targets: &BTreeMap<&str, Target>, mut 
 }
 
 #[test]
-fn a_standalone_server_responds_like_the_last_release() {
+fn a_standalone_server_responds_like_0_1_13() {
     const ADMIN: &str = "an-admin-token-for-the-tests";
     const READER: &str = "a-read-token-for-the-tests";
     let files = Evidence::new();
@@ -176,7 +176,7 @@ fn a_standalone_server_responds_like_the_last_release() {
 }
 
 #[test]
-fn a_leader_and_a_follower_respond_like_the_last_release() {
+fn a_leader_and_a_follower_respond_like_0_1_13() {
     let mut cluster = Cluster::empty(3);
     let start = |id| {
         let mut command = cluster.command(id);

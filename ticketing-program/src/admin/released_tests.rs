@@ -1,4 +1,4 @@
-//! Decodes the JSON of the last release, and checks that it encodes to the same text.
+//! Decodes the JSON of 0.1.13, and checks that it encodes to the same text.
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
