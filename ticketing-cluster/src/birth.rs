@@ -11,9 +11,9 @@ pub(crate) fn birth_time(metadata: &Metadata) -> Option<u128> {
     (nanos > 0).then_some(nanos)
 }
 
-/// Returns whether a file that has recorded its own birth time is a copy, or `None` unless both times exist.
-pub(crate) fn is_copy(recorded: Option<u128>, actual: Option<u128>) -> Option<bool> {
-    Some(recorded? != actual?)
+/// Returns whether a file that has recorded its own birth time is a copy. Unless both times exist, it is not.
+pub(crate) fn is_copy(recorded: Option<u128>, actual: Option<u128>) -> bool {
+    recorded.zip(actual).is_some_and(|(recorded, actual)| recorded != actual)
 }
 
 #[cfg(test)]
@@ -22,10 +22,10 @@ mod tests {
 
     #[test]
     fn birth_times_are_compared_only_if_both_exist() {
-        assert_eq!(is_copy(Some(7), Some(7)), Some(false));
-        assert_eq!(is_copy(Some(7), Some(8)), Some(true));
-        assert_eq!(is_copy(Some(8), Some(7)), Some(true));
-        assert_eq!(is_copy(Some(7), None), None);
-        assert_eq!(is_copy(None, Some(7)), None);
+        assert!(!is_copy(Some(7), Some(7)));
+        assert!(is_copy(Some(7), Some(8)));
+        assert!(is_copy(Some(8), Some(7)));
+        assert!(!is_copy(Some(7), None));
+        assert!(!is_copy(None, Some(7)));
     }
 }

@@ -111,7 +111,7 @@ pub(crate) fn is_copy(path: &Path) -> io::Result<bool> {
         Err(error) if error.kind() == ErrorKind::UnexpectedEof => None,
         Err(error) => return Err(at(path)(error)),
     };
-    Ok(birth::is_copy(recorded, actual).unwrap_or(false))
+    Ok(birth::is_copy(recorded, actual))
 }
 
 fn contents(mark: Mark, born: Option<u128>) -> Vec<u8> {
@@ -144,7 +144,7 @@ impl WatermarkFile {
             born = birth_time(&file.metadata()?);
             file.write_all(&contents(mark, born))
         })?;
-        // Some network and FUSE file systems change the time on a write or a rename. Every restart would then be refused.
+        // If the file system changed the time on the write or the rename, every restart would be refused.
         if is_copy(&path)? {
             born = None;
             replace_file(&path, &contents(mark, born))?;
