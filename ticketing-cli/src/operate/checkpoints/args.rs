@@ -27,7 +27,7 @@ pub(super) enum CheckpointsCommand {
 ///
 /// The state is the first that applies of overdue, running, interrupted, failed and ok. Problems come first. Times
 /// are in UTC, by the clock of the job's host. A number near the time of its run is shown as a time, which for
-/// --once-per above an hour is the job's local time. --json has the plain number.
+/// --once-per above an hour is in the job's time zone. --json has the plain number.
 ///
 /// In a pipe, the columns are LAST RUN, NUMBER, KEY and LABEL, in key order, and problems go to stderr. LAST RUN is
 /// when the number was recorded, which with --at-most-once does not imply a success.
