@@ -138,9 +138,9 @@ impl Plan {
         let usable = less_drift(lease);
         for (name, needed) in [("budget", budget), ("grace", needed_for_grace)] {
             if needed > usable {
+                let alternative = if lease < MAX_LEASE { " or raise --lease" } else { "" };
                 return Err(format!(
-                    "--{name} needs {}, but a lease of {} provides only {}; lower --{name} or raise \
-                     --lease",
+                    "--{name} needs {}, but a lease of {} provides only {}; lower --{name}{alternative}",
                     seconds(needed),
                     seconds(lease),
                     seconds(usable)
@@ -274,6 +274,13 @@ mod tests {
         let why = Plan::of(s(1), Some(s(0)), None, None).expect_err("too little");
         assert_eq!(why, "--lease is 0 s; it must be 1 to 250 s");
         assert_eq!(seconds(Duration::from_nanos(8_285_591_914)), "8.286 s");
+    }
+
+    #[test]
+    fn a_longer_lease_is_suggested_only_if_there_is_one() {
+        let why = |lease| Plan::of(s(1), Some(s(lease)), None, Some(s(300))).expect_err("too much");
+        assert!(why(249).ends_with("lower --grace or raise --lease"));
+        assert!(why(250).ends_with("lower --grace"));
     }
 
     #[test]
