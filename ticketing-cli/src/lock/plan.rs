@@ -277,6 +277,13 @@ mod tests {
     }
 
     #[test]
+    fn a_longer_lease_is_suggested_only_if_there_is_one() {
+        let why = |lease| Plan::of(s(1), Some(s(lease)), None, Some(s(300))).expect_err("too much");
+        assert!(why(249).ends_with("lower --grace or raise --lease"));
+        assert!(why(250).ends_with("lower --grace"));
+    }
+
+    #[test]
     fn impossible_durations_are_rejected() {
         assert!(Plan::of(s(256), None, None, None).is_err());
         assert!(Plan::of(s(1), Some(s(0)), None, None).is_err());

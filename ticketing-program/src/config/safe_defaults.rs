@@ -1,4 +1,4 @@
-//! What the server binaries refuse unless an option allows it. An embedded server leaves this to its program.
+//! What a server refuses unless an option allows it.
 
 use std::net::SocketAddr;
 
@@ -11,7 +11,6 @@ impl Settings {
     ///
     /// # Errors
     /// Fails with a message that names the option to add or remove.
-    #[doc(hidden)]
     pub fn check_safe_defaults(&self) -> Result<(), Failure> {
         self.check_state_choice()?;
         let Some(admin) = self.admin else { return Ok(()) };
@@ -28,7 +27,6 @@ impl Settings {
     ///
     /// # Errors
     /// Fails on a non-loopback address without TLS, unless `--http-allow-plaintext` is set.
-    #[doc(hidden)]
     pub fn check_encrypted(&self, flag: &str, address: SocketAddr) -> Result<(), Failure> {
         if is_loopback(&address) || self.loaded.tls.is_some() || self.allow_plaintext {
             return Ok(());
@@ -39,7 +37,11 @@ impl Settings {
         )))
     }
 
-    fn check_state_choice(&self) -> Result<(), Failure> {
+    /// Checks that the server has either a state directory or `--in-memory`.
+    ///
+    /// # Errors
+    /// Fails if it has both or neither, or if the directory has an unexpanded `~`.
+    pub fn check_state_choice(&self) -> Result<(), Failure> {
         match (&self.state_dir, self.is_in_memory) {
             (Some(path), false) => check_expanded(path),
             (None, true) => Ok(()),
