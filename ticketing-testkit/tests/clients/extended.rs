@@ -5,7 +5,7 @@ use std::thread;
 use std::time::Duration;
 
 use ticketing_proto::client::{
-    AcquireError, AcquireOptions, CallError, Cancelled, LockOptions, Loss, Released,
+    AcquireError, AcquireOptions, CallError, Cancelled, LockOptions, Loss, Released, WrongService,
 };
 use ticketing_proto::id::{RequestId, Token};
 use ticketing_proto::key::KeyRef;
@@ -13,6 +13,7 @@ use ticketing_testkit::adapter::Adapter;
 use ticketing_testkit::client::Client;
 use ticketing_testkit::on_each_adapter;
 use ticketing_testkit::peer::{TEST_TIMEOUT, soon};
+use ticketing_testkit::port::Port;
 use ticketing_testkit::server::Running;
 use tokio::time::sleep;
 
@@ -158,8 +159,13 @@ async fn the_base_protocol_refuses_extended_calls_before_taking_a_lock(adapter: 
 
 async fn an_address_may_be_a_comma_separated_list(adapter: Adapter) {
     let (server, _) = start(adapter);
-    let list = format!("{0}, {0},\n", server.address());
-    drop(Client::builder(adapter).address(list).build().unwrap().acquire("k", NOW).await.unwrap());
+    let acquire =
+        async |list: String| Client::builder(adapter).address(list).build().unwrap().acquire("k", NOW).await;
+    drop(acquire(format!("{0}, {0},\n", server.address())).await.unwrap());
+    // Only a client that has several entries, and reaches the second, can know that the server is standalone.
+    let closed = Port::reserve();
+    let refused = acquire(format!("{}, {}", closed.address(), server.address())).await;
+    assert_eq!(refused.unwrap_err(), AcquireError::WrongService(WrongService::Standalone));
     Client::builder(adapter).address(" , ").build().unwrap_err();
 }
 
