@@ -18,6 +18,8 @@ const (
 	idleTimeout = 30 * time.Second
 	maxIdle     = 256
 	maxResponse = 4 << 20
+	// freshPeriod is how long after the start of its last request a socket is reused without a check.
+	freshPeriod = 100 * time.Millisecond
 	// targetConnections is the size from which a new socket replaces an idle one to another node.
 	targetConnections = 2 * maxBatches
 )
@@ -50,17 +52,25 @@ func (p *socketPool) reserve(b *batch) connection {
 	p.mutex.Lock()
 	defer p.mutex.Unlock()
 	for i, s := range slices.Backward(p.idle) {
-		if s.node == b.node {
-			p.idle = slices.Delete(p.idle, i, i+1)
-			s.batch = b
-			return s
+		if s.node != b.node {
+			continue
 		}
+		// After a pause of the process, the caller can run before the reader. A release that failed on a closed
+		// socket would hide a broken hold (HR-5).
+		if b.started-s.usedAt >= freshPeriod && isReadable(s.netConn()) {
+			s.close()
+			continue
+		}
+		p.idle = slices.Delete(p.idle, i, i+1)
+		s.batch = b
+		s.usedAt = b.started
+		return s
 	}
 	if p.count >= targetConnections && len(p.idle) > 0 {
 		p.idle[0].close()
 	}
 	p.count++
-	s := &socket{pool: p, node: b.node, batch: b}
+	s := &socket{pool: p, node: b.node, batch: b, usedAt: b.started}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	return s
 }
@@ -79,16 +89,23 @@ type socket struct {
 	node   *node
 	ctx    context.Context
 	cancel context.CancelFunc
-	conn   net.Conn // nil until the first batch has dialled
-	batch  *batch   // guarded by the pool's mutex
+	conn   net.Conn      // nil until the first batch has dialled
+	batch  *batch        // guarded by the pool's mutex
+	usedAt time.Duration // when the latest batch started; guarded likewise
+}
+
+// netConn returns the connection beneath TLS, or nil before the first dial.
+func (s *socket) netConn() net.Conn {
+	if secure, ok := s.conn.(*tls.Conn); ok {
+		return secure.NetConn()
+	}
+	return s.conn
 }
 
 // close needs the pool's mutex. It sends no TLS alert, which could block.
 func (s *socket) close() {
-	if secure, ok := s.conn.(*tls.Conn); ok {
-		secure.NetConn().Close()
-	} else if s.conn != nil {
-		s.conn.Close()
+	if conn := s.netConn(); conn != nil {
+		conn.Close()
 	}
 	if s.ctx.Err() == nil {
 		s.cancel()

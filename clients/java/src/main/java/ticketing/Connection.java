@@ -116,7 +116,8 @@ final class Connection {
             return;
         }
         report(null);
-        if (channel.isOpen() && isHandshaking()) {
+        // The listener may have reused this connection, and so advanced it.
+        if (channel.isOpen() && !isSuspended && isHandshaking()) {
             isSuspended = true;
             key.interestOps(0);
             handshakes.add(this);

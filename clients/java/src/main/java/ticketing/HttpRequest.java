@@ -21,6 +21,7 @@ final class HttpRequest {
     /** It may occupy its connection for a long time. */
     private final boolean isWaiter;
     private Connection connection;
+    private long startedAt;
 
     HttpRequest(Transport transport, Node node, String operation, String secret, ByteBuffer body,
             BiConsumer<HttpResponse, Throwable> listener) {
@@ -37,6 +38,8 @@ final class HttpRequest {
     }
 
     void start() {
+        startedAt = transport.loop.now();
+        node.discardClosedConnections(startedAt);
         // A renewal must not depend on a new handshake, which may block, because a waiter came first.
         int reserved = isWaiter && endpoint.tls != null && transport.liveTickets.get() > 0 ? 1 : 0;
         if (node.idleConnections() > reserved) {
@@ -109,7 +112,7 @@ final class HttpRequest {
 
     private void finish(HttpResponse response, Throwable failure) {
         if (failure == null && response.isReusable() && !bytes.hasRemaining()) {
-            node.keep(connection);
+            node.keep(connection, startedAt);
             connection = null;
         }
         cancel();

@@ -9,8 +9,10 @@ import java.util.List;
 final class Node {
     /** The server closes an idle connection after 75 s. */
     private static final long IDLE_MS = 30_000;
+    /** A connection whose last request is younger than this is reused without a check. */
+    private static final long FRESH_MS = 100;
 
-    private record Idle(Connection connection, Loop.Timer expiry) { }
+    private record Idle(Connection connection, long usedAt, Loop.Timer expiry) { }
 
     final Endpoint endpoint;
     final Handshakes handshakes;
@@ -35,6 +37,20 @@ final class Node {
         return idle.size();
     }
 
+    /**
+     * Reads the newest idle connections until one is still open. The loop may not have read them since a
+     * pause of the process, and a release that fails on a closed one would hide a broken hold (HR-5).
+     */
+    void discardClosedConnections(long now) {
+        while (!idle.isEmpty() && now - idle.getLast().usedAt() >= FRESH_MS) {
+            Idle newest = idle.getLast();
+            newest.connection().advance();
+            if (idle.peekLast() == newest) {
+                return;
+            }
+        }
+    }
+
     /** Removes and returns the newest idle connection. */
     Connection takeIdleConnection() {
         Idle newest = idle.removeLast();
@@ -42,14 +58,14 @@ final class Node {
         return newest.connection();
     }
 
-    /** Keeps a connection for another request. */
-    void keep(Connection connection) {
+    /** Keeps a connection for another request, given when its last one started. */
+    void keep(Connection connection, long usedAt) {
         if (isClosed) {
             connection.close();
             return;
         }
         Loop.Timer expiry = loop.schedule(loop.now() + IDLE_MS, () -> discard(connection));
-        idle.add(new Idle(connection, expiry));
+        idle.add(new Idle(connection, usedAt, expiry));
         connection.send(ByteBuffer.allocate(0), (unsolicited, failure) -> discard(connection));
     }
 

@@ -40,8 +40,7 @@ class DescheduledCallerTest extends Fixture {
 
         /** The carrier is taken as soon as the virtual caller blocks, or else once it has finished. */
         private static void occupyCarrier(Ticket ticket) throws Exception {
-            var virtual = (ExecutorService) Executors.class.getMethod("newVirtualThreadPerTaskExecutor")
-                    .invoke(null);
+            var virtual = virtualThreads();
             var isOccupied = new CountDownLatch(1);
             Transport.daemon(() -> poll(ticket)).start();
             virtual.execute(() -> poll(ticket));
@@ -60,6 +59,19 @@ class DescheduledCallerTest extends Fixture {
         }
     }
 
+    /** A holder on a virtual thread, whose work blocks the only carrier until it has input. */
+    static final class VirtualHolder {
+        public static void main(String[] args) throws Exception {
+            var client = new Client(new Config().urls(args[0]));
+            var input = new FileInputStream(FileDescriptor.in);
+            var call = virtualThreads().submit(() -> client.withLock("k", DEFAULTS, ticket -> input.read()));
+            System.out.println(call.get());
+        }
+    }
+
+    private static final List<String> ONE_CARRIER = List.of(
+            "-Djdk.virtualThreadScheduler.parallelism=1", "-Djdk.virtualThreadScheduler.maxPoolSize=1");
+
     private final CompletableFuture<Void> mayContinue = new CompletableFuture<>();
 
     /** Stops at its first reading of the clock. */
@@ -70,6 +82,10 @@ class DescheduledCallerTest extends Fixture {
             super(task);
             setDaemon(true);
         }
+    }
+
+    private static ExecutorService virtualThreads() throws ReflectiveOperationException {
+        return (ExecutorService) Executors.class.getMethod("newVirtualThreadPerTaskExecutor").invoke(null);
     }
 
     private long readClock() {
@@ -108,11 +124,28 @@ class DescheduledCallerTest extends Fixture {
     }
 
     @Test
+    void workThatBlocksEveryCarrierKeepsRenewing() throws Exception {
+        assumeTrue(Runtime.version().feature() >= 21, "this JDK has no virtual threads");
+        Process holder = LocalZoneTest.java(VirtualHolder.class, ONE_CARRIER, server.config().urls.get(0))
+                .redirectError(ProcessBuilder.Redirect.INHERIT).start();
+        try {
+            // Each reply but the last makes the next renewal due.
+            server.expect("acquire").grant("7", 20);
+            for (int validFor : List.of(20, 20, 20, 20, 30)) {
+                server.expect("renew").grant("7", validFor);
+            }
+            holder.getOutputStream().close();
+            confirmRelease();
+            assertEquals("-1", call(holder.inputReader()::readLine).get());
+        } finally {
+            holder.destroyForcibly().waitFor();
+        }
+    }
+
+    @Test
     void holderOnAPlatformThreadIsSignalledWhileEveryCarrierIsBusy() throws Exception {
         assumeTrue(Runtime.version().feature() >= 21, "this JDK has no virtual threads");
-        var options = List.of(
-                "-Djdk.virtualThreadScheduler.parallelism=1", "-Djdk.virtualThreadScheduler.maxPoolSize=1");
-        Process holder = LocalZoneTest.java(Holder.class, options, server.config().urls.get(0))
+        Process holder = LocalZoneTest.java(Holder.class, ONE_CARRIER, server.config().urls.get(0))
                 .redirectError(ProcessBuilder.Redirect.INHERIT).start();
         try {
             var output = holder.inputReader();

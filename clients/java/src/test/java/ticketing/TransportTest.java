@@ -30,7 +30,7 @@ class TransportTest extends Fixture {
             Node node = transport.nodes.preferred();
             for (int count : idle) {
                 for (int index = 0; index < count; index++) {
-                    node.keep(new Connection(null, node.handshakes, false));
+                    node.keep(new Connection(null, node.handshakes, false), 0);
                 }
                 nodes.add(node);
                 node = transport.nodes.after(node);
