@@ -16,10 +16,6 @@ import java.util.concurrent.Future;
 import java.util.concurrent.RunnableScheduledFuture;
 import java.util.concurrent.ScheduledFuture;
 import java.util.stream.BaseStream;
-import java.util.stream.DoubleStream;
-import java.util.stream.IntStream;
-import java.util.stream.LongStream;
-import java.util.stream.Stream;
 
 /** Finishes or refuses the futures, streams and publishers that would run after the release. */
 final class LazyResults {
@@ -40,27 +36,12 @@ final class LazyResults {
      * @throws CompletionException if a future fails
      * @throws IllegalArgumentException for a value that cannot be waited for
      */
-    static <T> T finish(T returned, Ticket ticket) {
-        var streamed = new ArrayList<Object>();
-        T value = evaluate(returned, streamed);
-        RuntimeException failure = await(streamed.isEmpty() ? value : streamed, ticket::notifyFollowers);
+    static <T> T finish(T value, Ticket ticket) {
+        RuntimeException failure = await(value, ticket::notifyFollowers);
         if (failure != null) {
             throw failure;
         }
         return value;
-    }
-
-    /** Evaluates a stream, and returns one with its elements, which it also adds to a list. */
-    @SuppressWarnings("unchecked")
-    private static <T> T evaluate(T value, List<Object> elements) {
-        // Another library's stream cannot be replaced by one of the same type.
-        if (!(value instanceof BaseStream<?, ?> lazy) || lazy.getClass().getClassLoader() != null) {
-            return value;
-        }
-        try (lazy) {
-            BaseStream<?, ?> loaded = load(lazy, elements);
-            return (T) (lazy.isParallel() ? loaded.parallel() : loaded);
-        }
     }
 
     /**
@@ -102,6 +83,10 @@ final class LazyResults {
         if (value instanceof ScheduledFuture<?> scheduled && mayNeverEnd(scheduled)) {
             scheduled.cancel(false); // The caller never gets the future, so nothing else could stop it.
             return refusal(value, "a scheduled future that may be periodic, and is now cancelled");
+        }
+        if (value instanceof BaseStream<?, ?> stream && stream.getClass().getClassLoader() == null) {
+            stream.close();
+            return refusal(value, "a stream that would run without the lock (return a list instead)");
         }
         Future<?> future = futureOf(value);
         if (future == null) {
@@ -155,20 +140,5 @@ final class LazyResults {
         return new IllegalArgumentException("the work returned " + value.getClass().getName() + ", "
                 + description + "; finish it inside the work, or wrap it in an object to return it "
                 + "unfinished");
-    }
-
-    private static BaseStream<?, ?> load(BaseStream<?, ?> lazy, List<Object> elements) {
-        if (lazy instanceof IntStream numbers) {
-            return IntStream.of(numbers.toArray());
-        }
-        if (lazy instanceof LongStream numbers) {
-            return LongStream.of(numbers.toArray());
-        }
-        if (lazy instanceof DoubleStream numbers) {
-            return DoubleStream.of(numbers.toArray());
-        }
-        List<?> loaded = ((Stream<?>) lazy).toList();
-        elements.addAll(loaded);
-        return loaded.stream();
     }
 }

@@ -19,9 +19,8 @@ import java.util.concurrent.Future;
 import java.util.concurrent.FutureTask;
 import java.util.concurrent.ScheduledFuture;
 import java.util.concurrent.TimeUnit;
+import java.util.concurrent.atomic.AtomicInteger;
 import java.util.function.Supplier;
-import java.util.stream.IntStream;
-import java.util.stream.LongStream;
 import java.util.stream.Stream;
 import org.junit.jupiter.api.Test;
 
@@ -52,7 +51,7 @@ class LazyWorkTest extends Fixture {
         return pending;
     }
 
-    private void assertRefused(Supplier<?> result) throws Exception {
+    private String assertRefused(Supplier<?> result) throws Exception {
         var scoped = scope(DEFAULTS, returning(result.get()));
         confirmRelease();
         String message = failure(IllegalArgumentException.class, scoped).getMessage();
@@ -60,6 +59,7 @@ class LazyWorkTest extends Fixture {
         var job = job(returning(result.get()));
         confirmRelease();
         assertEquals(message, failure(IllegalArgumentException.class, job).getMessage());
+        return message;
     }
 
     /** Wraps a future as another library would. */
@@ -89,13 +89,6 @@ class LazyWorkTest extends Fixture {
         server.expect("renew").refuse(409, "not_held");
         confirmRelease();
         failure(TicketingException.Lost.class, pending);
-    }
-
-    @Test
-    void scopedCallEvaluatesAStreamUnderTheLock() throws Exception {
-        var pending = scope(DEFAULTS, ticket -> Stream.of(ticket).map(held -> held.remaining().toMillis()));
-        confirmRelease();
-        assertEquals(List.of(29_950L), pending.get().toList());
     }
 
     @Test
@@ -134,17 +127,6 @@ class LazyWorkTest extends Fixture {
     }
 
     @Test
-    void jobIsNotRecordedIfAFutureInItsCollectionOrStreamFails() throws Exception {
-        var error = new IOException("disk full");
-        future.completeExceptionally(error);
-        for (Object futures : List.of(List.of("done", future), Stream.of(future))) {
-            var pending = job(returning(futures));
-            confirmRelease();
-            assertSame(error, failure(CompletionException.class, pending).getCause());
-        }
-    }
-
-    @Test
     void jobIsRecordedOnlyAfterItsNestedStage() throws Exception {
         var pending = job(returning(CompletableFuture.completedFuture(future.minimalCompletionStage())));
         renew(working.get());
@@ -179,17 +161,11 @@ class LazyWorkTest extends Fixture {
     }
 
     @Test
-    void streamIsEvaluatedUnderTheLock() throws Exception {
-        var numbers = job(ticket -> IntStream.of(1).parallel()
-                .mapToLong(number -> ticket.remaining().toMillis()));
-        server.expect("advance").respond(200, "{'number': 1, 'token': 7, 'label': ''}");
-        confirmRelease();
-        LongStream loaded = numbers.get().value().orElseThrow();
-        assertTrue(loaded.isParallel());
-        assertEquals(29_950, loaded.sum());
-        var job = job(ticket -> Stream.of("a").map(Integer::parseInt));
-        confirmRelease();
-        failure(NumberFormatException.class, job);
+    void streamIsRefusedAndClosed() throws Exception {
+        var closed = new AtomicInteger();
+        String message = assertRefused(() -> Stream.generate(() -> 1).onClose(closed::incrementAndGet));
+        assertTrue(message.contains("return a list"), message);
+        assertEquals(2, closed.get());
     }
 
     @Test
