@@ -70,18 +70,18 @@ public final class Client implements AutoCloseable {
      * {@link Ticket#lost}, which is also done when the work has finished, before the release is sent.
      *
      * <p>The lock covers only what the work finishes before it returns, and the client cannot find the rest.
-     * Work that returns a {@code Future} or {@code CompletionStage}, or one of the JDK's collections or
-     * streams of them, has finished once they are done. An interruption does not end that wait, but ends
-     * {@link Ticket#lost}. A stream of the JDK is evaluated under the lock, and replaced by one with its
-     * elements. Any other result is returned as it is, so wrap a value in an object, such as an
-     * {@link Optional}, to return it unfinished.
+     * It inspects the result at every depth of arrays, the JDK's collections and the results of futures. Work
+     * that returns a {@code Future} or {@code CompletionStage} has finished once that is done. An
+     * interruption does not end that wait, but ends {@link Ticket#lost}. To return a value unfinished, wrap
+     * it in an object, such as an {@link Optional}.
      *
      * @throws TicketingException.Lost if the work was signalled or the hold ended before the work did, with
      *     what the work threw as its cause
      * @throws TicketingException.Locked if the lock does not become free within the wait
      * @throws CompletionException if a returned future fails
-     * @throws IllegalArgumentException if the work returns a reactive publisher, or a {@code ScheduledFuture}
-     *     that may be periodic, which is also cancelled
+     * @throws IllegalArgumentException if the work returns a reactive publisher, a stream of the JDK (which
+     *     is closed), a {@code ScheduledFuture} that may be periodic (which is cancelled), or a running
+     *     {@code Process} or {@code Thread} (whose lease is left to expire)
      */
     public <T, E extends Exception> T withLock(String key, LockOptions options, Work<T, E> work)
             throws E, InterruptedException {

@@ -1,34 +1,35 @@
 package ticketing;
 
+import java.util.ArrayDeque;
 import java.util.ArrayList;
-import java.util.Arrays;
 import java.util.Collection;
 import java.util.Collections;
 import java.util.IdentityHashMap;
 import java.util.List;
+import java.util.Set;
 import java.util.concurrent.CancellationException;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CompletionException;
 import java.util.concurrent.CompletionStage;
 import java.util.concurrent.ExecutionException;
-import java.util.concurrent.Flow;
 import java.util.concurrent.Future;
 import java.util.concurrent.RunnableScheduledFuture;
 import java.util.concurrent.ScheduledFuture;
 import java.util.stream.BaseStream;
 
-/** Finishes or refuses the futures, streams and publishers that would run after the release. */
+/** Waits for or refuses the parts of a returned value that would run after the release. */
 final class LazyResults {
-    private static final ClassValue<Boolean> IS_PUBLISHER = new ClassValue<>() {
-        @Override
-        protected Boolean computeValue(Class<?> type) {
-            return type == Flow.Publisher.class || type.getName().equals("org.reactivestreams.Publisher")
-                    || type.getSuperclass() != null && get(type.getSuperclass())
-                    || Arrays.stream(type.getInterfaces()).anyMatch(this::get);
-        }
-    };
+    private final Ticket ticket;
+    private final Set<Object> seen = Collections.newSetFromMap(new IdentityHashMap<>());
+    private final ArrayDeque<Object> parts = new ArrayDeque<>();
+    /** The processes and threads, which may end while the call waits for a future. */
+    private final List<Object> workers = new ArrayList<>();
+    /** The first failure or refusal, which is thrown only once every future has ended. */
+    private RuntimeException failure;
 
-    private LazyResults() { }
+    private LazyResults(Ticket ticket) {
+        this.ticket = ticket;
+    }
 
     /**
      * Returns the result of work once nothing of it is left to run.
@@ -37,76 +38,71 @@ final class LazyResults {
      * @throws IllegalArgumentException for a value that cannot be waited for
      */
     static <T> T finish(T value, Ticket ticket) {
-        RuntimeException failure = await(value, ticket::notifyFollowers);
-        if (failure != null) {
-            throw failure;
+        if (ValueKind.of(value) != ValueKind.PLAIN) {
+            new LazyResults(ticket).finishAll(value);
         }
         return value;
     }
 
-    /**
-     * Waits for a future or for those in nested collections and arrays, and returns the first failure or
-     * null. Cancelling a future would not show that its work has stopped, so an interruption only runs a
-     * task, and stays pending.
-     */
-    private static RuntimeException await(Object value, Runnable onInterrupt) {
-        if (elementsOf(value) == null) {
-            return awaitOne(value, onInterrupt);
-        }
-        var seen = Collections.newSetFromMap(new IdentityHashMap<>());
-        var parts = new ArrayList<>(List.of(value));
-        RuntimeException first = null;
-        for (int next = 0; next < parts.size(); next++) {
-            Object part = parts.get(next);
-            Collection<?> elements = elementsOf(part);
-            if (elements == null) {
-                RuntimeException failure = awaitOne(part, onInterrupt);
-                first = first == null ? failure : first;
-            } else if (seen.add(part)) {
-                parts.addAll(elements);
+    private void finishAll(Object value) {
+        add(value);
+        while (!parts.isEmpty()) {
+            try {
+                inspect(parts.remove());
+            } catch (RuntimeException e) {
+                failure = failure == null ? e : failure;
             }
         }
-        return first;
+        workers.stream().filter(LazyResults::isRunning).findFirst().ifPresent(this::refuseRunning);
+        if (failure != null) {
+            throw failure;
+        }
     }
 
-    /** Returns the elements of an array or a collection of the JDK, and otherwise null. */
-    private static Collection<?> elementsOf(Object value) {
-        if (value instanceof Object[] array) {
-            return Arrays.asList(array);
+    private void add(Object value) {
+        if (ValueKind.of(value) != ValueKind.PLAIN && seen.add(value)) {
+            parts.add(value);
         }
-        // Another library's collection may load its elements lazily.
-        boolean isOfJdk = value instanceof Collection && value.getClass().getClassLoader() == null;
-        return isOfJdk ? (Collection<?>) value : null;
     }
 
-    private static RuntimeException awaitOne(Object value, Runnable onInterrupt) {
-        if (value instanceof ScheduledFuture<?> scheduled && mayNeverEnd(scheduled)) {
-            scheduled.cancel(false); // The caller never gets the future, so nothing else could stop it.
-            return refusal(value, "a scheduled future that may be periodic, and is now cancelled");
+    private void addAll(Object[] values) {
+        for (Object value : values) {
+            add(value);
         }
-        if (value instanceof BaseStream<?, ?> stream && stream.getClass().getClassLoader() == null) {
-            stream.close();
-            return refusal(value, "a stream that would run without the lock (return a list instead)");
+    }
+
+    private void inspect(Object part) {
+        switch (ValueKind.of(part)) {
+            case ARRAY -> addAll((Object[]) part);
+            case COLLECTION -> addAll(((Collection<?>) part).toArray());
+            case FUTURE -> add(await(futureOf(part)));
+            case PROCESS, THREAD -> workers.add(part);
+            case STREAM -> refuseStream((BaseStream<?, ?>) part);
+            case PUBLISHER -> throw refusal(part, "a publisher that would run without the lock",
+                    "finish it inside the work");
+            default -> throw new AssertionError("a plain value is not a part");
         }
-        Future<?> future = futureOf(value);
-        if (future == null) {
-            boolean isPublisher = value != null && IS_PUBLISHER.get(value.getClass());
-            return isPublisher ? refusal(value, "a publisher that would run without the lock") : null;
-        }
+    }
+
+    /**
+     * Returns the result of a future. Cancelling it would not show that its work has stopped, so an
+     * interruption only ends the futures of {@link Ticket#lost}, and stays pending.
+     */
+    private Object await(Future<?> future) {
         boolean isInterrupted = false;
         try {
             while (true) {
                 try {
-                    return await(future.get(), onInterrupt);
+                    return future.get();
                 } catch (InterruptedException e) {
                     isInterrupted = true;
-                    onInterrupt.run();
+                    ticket.notifyFollowers();
                 }
             }
         } catch (ExecutionException e) {
-            return new CompletionException(e.getCause() == null ? e : e.getCause());
+            throw new CompletionException(e.getCause() == null ? e : e.getCause());
         } catch (CancellationException e) {
-            return new CompletionException(e);
+            throw new CompletionException(e);
         } finally {
             if (isInterrupted) {
                 Thread.currentThread().interrupt();
@@ -115,19 +111,24 @@ final class LazyResults {
     }
 
     private static Future<?> futureOf(Object value) {
+        if (value instanceof ScheduledFuture<?> scheduled && mayNeverEnd(scheduled)) {
+            scheduled.cancel(false); // The caller never gets the future, so nothing else could stop it.
+            throw refusal(value, "a scheduled future that may be periodic, and is now cancelled",
+                    "finish it inside the work");
+        }
         if (value instanceof CompletionStage<?> stage) {
             // A stage need not support toCompletableFuture, nor the methods of Future even if it is one.
             var future = new CompletableFuture<Object>();
-            stage.whenComplete((result, failure) -> {
-                if (failure == null) {
+            stage.whenComplete((result, error) -> {
+                if (error == null) {
                     future.complete(result);
                 } else {
-                    future.completeExceptionally(failure);
+                    future.completeExceptionally(error);
                 }
             });
             return future;
         }
-        return value instanceof Future<?> future ? future : null;
+        return (Future<?>) value;
     }
 
     /** Only the futures of a {@code ScheduledThreadPoolExecutor} reveal whether they repeat. */
@@ -136,9 +137,31 @@ final class LazyResults {
         return !runsOnce && !future.isDone();
     }
 
-    private static IllegalArgumentException refusal(Object value, String description) {
+    private static void refuseStream(BaseStream<?, ?> stream) {
+        try (stream) {
+            throw refusal(stream, "a stream that would run without the lock", "return a list");
+        }
+    }
+
+    private static boolean isRunning(Object worker) {
+        if (worker instanceof Process process) {
+            return process.isAlive();
+        }
+        return worker != Thread.currentThread() && ((Thread) worker).isAlive();
+    }
+
+    private void refuseRunning(Object worker) {
+        ticket.forgoRelease();
+        var refusal = refusal(worker, "which is still running, so the lease is left to expire",
+                "wait for it inside the work");
+        if (failure != null) {
+            refusal.addSuppressed(failure);
+        }
+        throw refusal;
+    }
+
+    private static IllegalArgumentException refusal(Object value, String description, String advice) {
         return new IllegalArgumentException("the work returned " + value.getClass().getName() + ", "
-                + description + "; finish it inside the work, or wrap it in an object to return it "
-                + "unfinished");
+                + description + "; " + advice + ", or wrap it in an object to return it unfinished");
     }
 }

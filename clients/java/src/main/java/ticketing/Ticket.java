@@ -203,6 +203,12 @@ public final class Ticket implements AutoCloseable {
         notifyFollowers();
     }
 
+    /** Makes a later release send nothing, so that the lease expires. */
+    void forgoRelease() {
+        var unsent = new Session.Settled(null, false, "the work is still running");
+        release.compareAndSet(null, CompletableFuture.completedFuture(unsent));
+    }
+
     /** Releases on the caller's behalf, and returns the loss to report (HR-5). */
     Optional<Loss> releaseAndGetLoss() {
         boolean wasHeld = release() != Release.NOT_HELD;

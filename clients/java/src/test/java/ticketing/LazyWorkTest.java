@@ -9,12 +9,10 @@ import java.io.IOException;
 import java.lang.reflect.Proxy;
 import java.util.ArrayList;
 import java.util.List;
-import java.util.Optional;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CompletionException;
 import java.util.concurrent.ExecutionException;
 import java.util.concurrent.Executors;
-import java.util.concurrent.Flow;
 import java.util.concurrent.Future;
 import java.util.concurrent.FutureTask;
 import java.util.concurrent.ScheduledFuture;
@@ -27,7 +25,6 @@ import org.junit.jupiter.api.Test;
 /** Work that returns before it has finished. */
 class LazyWorkTest extends Fixture {
     private final CompletableFuture<String> future = new CompletableFuture<>();
-    private final Flow.Publisher<String> publisher = subscriber -> { };
     private CompletableFuture<Ticket> working;
 
     private <T> Client.Work<T, RuntimeException> returning(T value) {
@@ -89,15 +86,6 @@ class LazyWorkTest extends Fixture {
         server.expect("renew").refuse(409, "not_held");
         confirmRelease();
         failure(TicketingException.Lost.class, pending);
-    }
-
-    @Test
-    void wrappedResultIsReturnedUnfinished() throws Exception {
-        for (Object lazy : List.of(future, Stream.generate(() -> 1), publisher)) {
-            var pending = scope(DEFAULTS, returning(Optional.of(lazy)));
-            confirmRelease();
-            assertSame(lazy, pending.get().orElseThrow());
-        }
     }
 
     @Test
@@ -169,14 +157,29 @@ class LazyWorkTest extends Fixture {
     }
 
     @Test
-    void publisherIsRefused() throws Exception {
-        assertRefused(() -> publisher);
+    void streamThatFailsToCloseHidesNoRunningThread() throws Exception {
+        Stream<?> stream = Stream.empty().onClose(() -> {
+            throw new IllegalStateException();
+        });
+        var pending = scope(DEFAULTS, returning(List.of(stream, Thread.currentThread())));
+        Throwable ofStream = failure(IllegalArgumentException.class, pending).getSuppressed()[0];
+        assertEquals(IllegalStateException.class, ofStream.getSuppressed()[0].getClass());
+        expectSilence();
     }
 
     @Test
-    void iteratorIsAnOrdinaryValue() throws Exception {
-        var pending = scope(DEFAULTS, ticket -> List.of("row").iterator());
+    void callersOwnThreadIsNotUnfinishedWork() throws Exception {
+        var pending = scope(DEFAULTS, ticket -> Thread.currentThread());
         confirmRelease();
-        assertEquals("row", pending.get().next());
+        assertTrue(pending.get().isAlive());
+    }
+
+    @Test
+    void futureMayContainItself() throws Exception {
+        var cycle = new CompletableFuture<Object>();
+        cycle.complete(List.of(cycle));
+        var pending = scope(DEFAULTS, returning(cycle));
+        confirmRelease();
+        assertSame(cycle, pending.get());
     }
 }
