@@ -24,7 +24,8 @@ type OnceOptions struct {
 	Options
 	// AtMostOnce records the number before the work starts, so that a failed run is not repeated.
 	AtMostOnce bool
-	// Zone is the time zone of the scheduler, for OncePer with a period over an hour. The default is [time.Local].
+	// Zone is required for OncePer with a period of over an hour, and must be the same on every host. Use the
+	// scheduler's zone for a cron trigger, and [time.UTC] for an interval.
 	Zone *time.Location
 	// At is the scheduled time, for OncePer with a trigger that may be late enough to reach the next period.
 	// The default is the current time.
@@ -96,7 +97,7 @@ func (c *Client) Once(
 // Weeks start on Monday.
 //
 // If the checkpoint is more than a period and a minute ahead of the clock, the error matches [ErrClockAhead].
-// If the period needs the local zone and Go could not load it, the error matches [ErrInvalid].
+// If the period is over an hour and options.Zone is nil, the error matches [ErrInvalid].
 func (c *Client) OncePer(
 	ctx context.Context, key string, period time.Duration, options OnceOptions,
 	work func(context.Context, *Ticket) error,
@@ -104,12 +105,12 @@ func (c *Client) OncePer(
 	if period <= 0 || period%time.Second != 0 {
 		return OnceResult{}, invalid("the period must be a positive whole number of seconds, not %v", period)
 	}
-	s := schedule{period, cmp.Or(options.Zone, time.Local)}
-	if period > time.Hour {
-		if err := checkZone(s.zone); err != nil {
-			return OnceResult{}, err
-		}
+	if period > time.Hour && options.Zone == nil {
+		return OnceResult{}, invalid("a period of over an hour needs a time zone: pass OnceOptions.Zone, the same on " +
+			"every host. An existing job keeps its numbers only with the zone that its hosts have used. For a new " +
+			"job, use the scheduler's zone for a cron trigger, and UTC for an interval")
 	}
+	s := schedule{period, options.Zone}
 	at := time.Now()
 	ceiling := s.ceiling(at)
 	if !options.At.IsZero() {

@@ -81,6 +81,10 @@ func TestPeriodVectors(t *testing.T) {
 		if s.number(at) != number || s.ceiling(at) != ceiling {
 			t.Errorf("%s: got %d and %d", name, s.number(at), s.ceiling(at))
 		}
+		s.zone = nil
+		if s.period <= time.Hour && (s.number(at) != number || s.ceiling(at) != ceiling) {
+			t.Errorf("%s without a zone: got %d and %d", name, s.number(at), s.ceiling(at))
+		}
 	}
 	if count == 0 {
 		t.Fatal("no vectors")

@@ -10,7 +10,7 @@ const (
 // A schedule numbers the periods of a job, as ON-5 and ON-6 of conformance/CHECKPOINTS.md specify.
 type schedule struct {
 	period time.Duration
-	zone   *time.Location
+	zone   *time.Location // may be nil for a period of up to an hour
 }
 
 // clock returns t in seconds: on the zone's wall clock for a period over an hour, and otherwise in UTC.
@@ -18,7 +18,8 @@ func (s schedule) clock(t time.Time) int64 {
 	if s.period <= time.Hour {
 		return t.Unix()
 	}
-	return t.Unix() + offset(t, s.zone)
+	_, offset := t.In(s.zone).Zone()
+	return t.Unix() + int64(offset)
 }
 
 // number returns the start of the period that a trigger at t belongs to.

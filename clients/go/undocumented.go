@@ -3,10 +3,7 @@ package ticketing
 // This file has everything that relies on behaviour which Go does not document. Each function says what happens if
 // that behaviour changes. None of them decides whether a lock is released.
 
-import (
-	"runtime"
-	"time"
-)
+import "runtime"
 
 // unwinder returns the name of the function that runs the deferred function which calls it. Tests replace it.
 var unwinder = func() string {
@@ -24,10 +21,4 @@ func exitReason(unwinder string) string {
 		return unwinder
 	}
 	return "panic or runtime.Goexit"
-}
-
-// localZoneOrigin tells by the name of the local zone whether Go fell back to UTC, or loaded the system's zone. If
-// the names change, a job refuses the local zone unless its offset is that of the zone in TZ.
-func localZoneOrigin(local *time.Location) (isFallback, isSystems bool) {
-	return local.String() == "UTC", local.String() == "Local"
 }

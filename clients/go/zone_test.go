@@ -1,65 +1,59 @@
-//go:build go1.25 && unix
+//go:build go1.25
 
 package ticketing
 
 import (
-	"context"
-	"errors"
-	"os"
-	"os/exec"
 	"testing"
 	"time"
 )
 
-// Go reads TZ once, so each case runs in its own process.
-func TestLocalZoneThatGoCannotLoadIsInvalid(t *testing.T) {
-	if want, isChild := os.LookupEnv("ZONE_IS"); isChild {
-		checkLocalZone(t, want)
-		return
-	}
-	for want, zones := range map[string][]string{
-		"valid":   {"", "utc", "UTC0", ":Etc/UTC", "Asia/Tokyo", ":Asia/Tokyo", ":/etc/localtime", "CET", "EST", "Etc/GMT+1"},
-		"invalid": {"Asia/Tokio", "JST-9", "GMT+8", "+09:00", "CET-1CEST,M3.5.0,M10.5.0/3", "/missing", "BST", "IST", "PST"},
-		"late":    {"UTC", "Europe/Berlin"},
-	} {
-		for _, zone := range zones {
-			child := exec.Command(os.Args[0], "-test.run=^"+t.Name()+"$")
-			child.Env = append(os.Environ(), "TZ="+zone, "ZONE_IS="+want, "GORACE=atexit_sleep_ms=0")
-			if output, err := child.CombinedOutput(); err != nil {
-				t.Errorf("TZ=%s: %v\n%s", zone, err, output)
-			}
-		}
-	}
-}
-
-func TestLocalZoneWithAnUnknownNameIsInvalid(t *testing.T) {
-	original := startupZone
-	t.Cleanup(func() { startupZone = original })
-	t.Setenv("TZ", "Asia/Tokio")
-	for name, want := range map[string]error{"UTC": ErrInvalid, "Local": ErrInvalid, "renamed": ErrInvalid, "Asia/Tokio": nil} {
-		startupZone = time.FixedZone(name, 0)
-		if err := checkZone(startupZone); !errors.Is(err, want) {
-			t.Errorf("%s: got %v, want %v", name, err, want)
-		}
-	}
-}
-
-func checkLocalZone(t *testing.T, want string) {
-	if want == "late" {
-		t.Log("loaded", time.Local.String())
-		t.Setenv("TZ", "Asia/Tokyo")
-	}
+func TestOnlyAPeriodOfOverAnHourNeedsAZone(t *testing.T) {
 	simulate(t, Config{}, func(m *mock) {
-		ctx, cancel := context.WithCancel(m.Context())
-		cancel()
-		isRefused := func(period time.Duration, zone *time.Location) bool {
-			_, err := m.client.OncePer(ctx, "k", period, OnceOptions{Zone: zone}, m.forbidden)
-			return errors.Is(err, ErrInvalid)
+		for _, period := range []time.Duration{time.Hour + time.Second, 24 * time.Hour, week} {
+			_, err := m.client.OncePer(m.Context(), "k", period, OnceOptions{}, m.forbidden)
+			m.is(err, ErrInvalid)
+			m.contains(err, "needs a time zone: pass OnceOptions.Zone, the same on every host")
 		}
-		m.equal(isRefused(week, nil), want != "valid")
-		m.equal(isRefused(week, time.Local), want != "valid")
-		m.equal(isRefused(time.Hour, nil), false)
-		m.equal(isRefused(week, time.UTC), false)
-		m.equal(isRefused(week, time.FixedZone("UTC", 3600)), false)
+		m.expectSilence()
+		for period, zone := range map[time.Duration]*time.Location{time.Second: nil, time.Hour: nil, week: time.Local} {
+			result := spawn(func() (OnceResult, error) {
+				return m.client.OncePer(m.Context(), "k", period, OnceOptions{Zone: zone}, m.forbidden)
+			})
+			m.expect("acquire").refuse(409, "locked")
+			_, err := result()
+			m.is(err, nil)
+		}
 	})
+}
+
+// Release 0.2.0 recorded these numbers without a Zone, on a host with the zone in TZ.
+func TestZoneOfTheHostsKeepsTheirCheckpoints(t *testing.T) {
+	for _, test := range []struct {
+		zone    string
+		at      int64
+		numbers [3]uint64
+	}{
+		{"Europe/Berlin", 1751409000, [3]uint64{1751414400, 1751414400, 1751241600}},
+		{"Europe/Berlin", 1767223800, [3]uint64{1767225600, 1767225600, 1766966400}},
+		{"America/Los_Angeles", 1751409000, [3]uint64{1751378400, 1751328000, 1751241600}},
+		{"America/Los_Angeles", 1767223800, [3]uint64{1767189600, 1767139200, 1766966400}},
+	} {
+		simulate(t, Config{}, func(m *mock) {
+			zone, err := time.LoadLocation(test.zone)
+			m.is(err, nil)
+			time.Sleep(time.Until(time.Unix(test.at, 0)))
+			for i, period := range []time.Duration{2 * time.Hour, 24 * time.Hour, week} {
+				result := spawn(func() (OnceResult, error) {
+					return m.client.OncePer(m.Context(), "k", period, OnceOptions{Zone: zone}, m.forbidden)
+				})
+				m.expect("acquire").grant(7, 0)
+				m.expectAdvance(0).checkpoint(test.numbers[i], 3)
+				m.serveUntilRelease()
+				job, err := result()
+				m.is(err, nil)
+				m.equal(job.Status, AlreadyDone)
+				m.equal(job.Number, test.numbers[i])
+			}
+		})
+	}
 }

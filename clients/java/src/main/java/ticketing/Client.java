@@ -126,7 +126,7 @@ public final class Client implements AutoCloseable {
      *
      * @param period a whole number of seconds
      * @throws TicketingException.ClockAhead if the checkpoint is too far ahead of this host's clock
-     * @throws IllegalArgumentException if the period needs the JVM's zone, and that is not the configured one
+     * @throws IllegalArgumentException if the period is over an hour, and the options have no zone
      */
     public <T, E extends Exception> OnceResult<T> oncePer(String key, Duration period, OnceOptions options,
             Work<T, E> work) throws E, InterruptedException {

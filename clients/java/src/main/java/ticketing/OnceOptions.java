@@ -12,7 +12,7 @@ public final class OnceOptions {
 
     final LockOptions lock;
     final boolean isAtMostOnce;
-    /** Null selects the default, like {@link #scheduled} and {@link #expectNext}. */
+    /** Null unless it is set, like {@link #scheduled} and {@link #expectNext}. */
     final ZoneId zone;
     final Instant scheduled;
     final Duration expectNext;
@@ -45,7 +45,10 @@ public final class OnceOptions {
         return new OnceOptions(lock, true, zone, scheduled, expectNext, clock);
     }
 
-    /** Sets the scheduler's zone, which periods of over an hour follow. The default is the JVM's. */
+    /**
+     * Sets the zone that a period of over an hour needs, which must be the same on every host. Use the
+     * scheduler's zone for a cron trigger, and UTC for an interval.
+     */
     public OnceOptions zone(ZoneId value) {
         Objects.requireNonNull(value, "zone");
         return new OnceOptions(lock, isAtMostOnce, value, scheduled, expectNext, clock);

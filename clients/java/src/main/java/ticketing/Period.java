@@ -8,17 +8,18 @@ import java.time.ZoneId;
 
 /** Numbers the periods of a job, as ON-5 and ON-6 of conformance/CHECKPOINTS.md specify. */
 record Period(long seconds, ZoneId zone) {
+    private static final long HOUR = 3600;
     private static final long WEEK = 7 * 86_400;
     private static final long FIRST_MONDAY = 4 * 86_400;
 
     static Period of(Duration length, ZoneId zone) {
         check(length.getNano() == 0 && length.getSeconds() >= 1 && length.getSeconds() <= Once.MAX_NUMBER,
                 "the period must be a whole number of seconds from 1 to 2^53 - 1, not " + length);
-        boolean isLocal = zone == null || Undocumented.isSystemDefault(zone, ZoneId::systemDefault);
-        if (length.getSeconds() > 3600 && isLocal) {
-            LocalZone.verify();
-        }
-        return new Period(length.getSeconds(), zone == null ? ZoneId.systemDefault() : zone);
+        check(length.getSeconds() <= HOUR || zone != null, "a period of over an hour needs a time zone: pass "
+                + "OnceOptions.zone, the same on every host. An existing job keeps its numbers only with the "
+                + "zone that its hosts have used. For a new job, use the scheduler's zone for a cron "
+                + "trigger, and UTC for an interval");
+        return new Period(length.getSeconds(), zone);
     }
 
     /** Returns the start of the period. A trigger that fires slightly early belongs to the coming one. */
@@ -35,7 +36,7 @@ record Period(long seconds, ZoneId zone) {
     }
 
     private long local(Instant time) {
-        int offset = seconds > 3600 ? zone.getRules().getOffset(time).getTotalSeconds() : 0;
+        int offset = seconds > HOUR ? zone.getRules().getOffset(time).getTotalSeconds() : 0;
         return time.getEpochSecond() + offset;
     }
 }

@@ -1,10 +1,8 @@
 package ticketing;
 
 import java.nio.charset.StandardCharsets;
-import java.time.ZoneId;
 import java.util.Arrays;
 import java.util.List;
-import java.util.function.Supplier;
 import javax.net.ssl.SNIServerName;
 import javax.net.ssl.SSLEngine;
 import javax.net.ssl.StandardConstants;
@@ -41,23 +39,6 @@ final class Undocumented {
     static boolean isExiting(Thread thread) {
         return Arrays.stream(thread.getStackTrace()).anyMatch(frame ->
                 frame.getClassName().equals("java.lang.Runtime") && frame.getMethodName().equals("exit"));
-    }
-
-    /**
-     * Returns true if a zone came from {@link ZoneId#systemDefault}, which returns the same object each time.
-     * Otherwise every equal zone counts, so it is checked even if the program has chosen it.
-     */
-    static boolean isSystemDefault(ZoneId zone, Supplier<ZoneId> systemDefault) {
-        ZoneId current = systemDefault.get();
-        return current == systemDefault.get() ? zone == current : zone.equals(current);
-    }
-
-    /**
-     * Returns true for the id of a fixed offset, which the JVM uses for a zone that it does not know.
-     * Otherwise a job warns that the offset is not that of the setting, and uses it.
-     */
-    static boolean isFallbackZone(String id) {
-        return id.startsWith("GMT");
     }
 
     /**

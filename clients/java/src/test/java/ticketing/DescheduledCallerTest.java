@@ -126,7 +126,7 @@ class DescheduledCallerTest extends Fixture {
     @Test
     void workThatBlocksEveryCarrierKeepsRenewing() throws Exception {
         assumeTrue(Runtime.version().feature() >= 21, "this JDK has no virtual threads");
-        Process holder = LocalZoneTest.java(VirtualHolder.class, ONE_CARRIER, server.config().urls.get(0))
+        Process holder = java(VirtualHolder.class, ONE_CARRIER, server.config().urls.get(0))
                 .redirectError(ProcessBuilder.Redirect.INHERIT).start();
         try {
             // Each reply but the last makes the next renewal due.
@@ -145,7 +145,7 @@ class DescheduledCallerTest extends Fixture {
     @Test
     void holderOnAPlatformThreadIsSignalledWhileEveryCarrierIsBusy() throws Exception {
         assumeTrue(Runtime.version().feature() >= 21, "this JDK has no virtual threads");
-        Process holder = LocalZoneTest.java(Holder.class, ONE_CARRIER, server.config().urls.get(0))
+        Process holder = java(Holder.class, ONE_CARRIER, server.config().urls.get(0))
                 .redirectError(ProcessBuilder.Redirect.INHERIT).start();
         try {
             var output = holder.inputReader();

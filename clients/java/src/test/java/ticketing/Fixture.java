@@ -5,6 +5,7 @@ import static org.junit.jupiter.api.Assertions.assertThrows;
 
 import java.io.IOException;
 import java.net.InetAddress;
+import java.util.ArrayList;
 import java.util.Arrays;
 import java.util.List;
 import java.util.concurrent.Callable;
@@ -67,6 +68,16 @@ abstract class Fixture {
 
     static <T> T failure(Class<T> type, Future<?> future) {
         return assertInstanceOf(type, assertThrows(ExecutionException.class, future::get).getCause());
+    }
+
+    /** Returns the command that runs a class of the tests in its own JVM. */
+    static ProcessBuilder java(Class<?> main, List<String> options, String... arguments) {
+        var line = new ArrayList<>(List.of(System.getProperty("java.home") + "/bin/java", "-XX:+UseSerialGC",
+                "-XX:TieredStopAtLevel=1", "-cp", System.getProperty("java.class.path")));
+        line.addAll(options);
+        line.add(main.getName());
+        line.addAll(List.of(arguments));
+        return new ProcessBuilder(line);
     }
 
     Host host(Host.Resolver resolver) {

@@ -58,9 +58,16 @@ class OnceTest extends Fixture {
         assertFalse(vectors.isEmpty());
         for (String line : vectors) {
             String[] field = line.split(" ");
-            var period = Period.of(ofSeconds(Long.parseLong(field[1])), ZoneId.of(field[2]));
+            Duration length = ofSeconds(Long.parseLong(field[1]));
+            var period = Period.of(length, ZoneId.of(field[2]));
             var now = Instant.ofEpochMilli(Long.parseLong(field[3]));
             assertEquals(field[4] + " " + field[5], period.numberAt(now) + " " + period.highestAt(now), line);
+            if (length.toSeconds() <= 3600) {
+                assertEquals(period.numberAt(now), Period.of(length, null).numberAt(now), line);
+                assertEquals(period.highestAt(now), Period.of(length, null).highestAt(now), line);
+            } else {
+                assertThrows(IllegalArgumentException.class, () -> Period.of(length, null), line);
+            }
         }
     }
 
@@ -79,6 +86,40 @@ class OnceTest extends Fixture {
             assertThrows(IllegalArgumentException.class, invalid);
         }
         expectSilence();
+    }
+
+    @Test
+    void periodOfOverAnHourNeedsAZone() throws Exception {
+        for (Duration period : List.of(ofSeconds(3601), ofHours(24), ofHours(168))) {
+            var error = assertThrows(IllegalArgumentException.class,
+                    () -> client.oncePer("k", period, ONCE, job));
+            assertTrue(error.getMessage().contains("needs a time zone: pass OnceOptions.zone, the same on"));
+        }
+        expectSilence();
+    }
+
+    /** Release 0.2.0 recorded these numbers without a zone option, on a host with the zone in TZ. */
+    @Test
+    void zoneOfTheHostsKeepsTheirCheckpoints() throws Exception {
+        assertAlreadyDone("Europe/Berlin", 1751409000, 1751414400, 1751414400, 1751241600);
+        assertAlreadyDone("Europe/Berlin", 1767223800, 1767225600, 1767225600, 1766966400);
+        assertAlreadyDone("America/Los_Angeles", 1751409000, 1751378400, 1751328000, 1751241600);
+        assertAlreadyDone("America/Los_Angeles", 1767223800, 1767189600, 1767139200, 1766966400);
+    }
+
+    private void assertAlreadyDone(String zone, long now, long twoHourly, long daily, long weekly)
+            throws Exception {
+        var options = withClock(Instant.ofEpochSecond(now)).zone(ZoneId.of(zone));
+        var numbers = Map.of(ofHours(2), twoHourly, ofHours(24), daily, ofHours(168), weekly);
+        for (Duration period : numbers.keySet()) {
+            long number = numbers.get(period);
+            var pending = call(() -> client.oncePer("k", period, options, job));
+            server.expect("acquire").grant("7", 30);
+            answer(server.expect("advance"), number, 3);
+            confirmRelease();
+            assertEquals(ALREADY_DONE, pending.get().status());
+            assertEquals(number, pending.get().number());
+        }
     }
 
     @Test

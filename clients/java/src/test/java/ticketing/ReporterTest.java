@@ -267,7 +267,7 @@ class ReporterTest extends Fixture {
     @Test
     void exitThatTheStackDoesNotShowWarnsAndLetsTheLeaseExpire() throws Exception {
         String url = server.config().urls.get(0);
-        Process process = LocalZoneTest.java(ExitingElsewhere.class, List.of(), url).start();
+        Process process = java(ExitingElsewhere.class, List.of(), url).start();
         try {
             answerRead(DUE);
             assertEquals(0, process.waitFor());
@@ -281,7 +281,7 @@ class ReporterTest extends Fixture {
 
     @Test
     void jobThatAShutdownHookDrainsIsRecordedAndNotCalledDoubtful() throws Exception {
-        Process process = LocalZoneTest.java(Draining.class, List.of(), server.config().urls.get(0)).start();
+        Process process = java(Draining.class, List.of(), server.config().urls.get(0)).start();
         try {
             answerRead(DUE);
             assertEquals("working", process.inputReader().readLine());
@@ -300,7 +300,7 @@ class ReporterTest extends Fixture {
 
     @Test
     void systemExitWarnsAndIsAFailure() throws Exception {
-        Process process = LocalZoneTest.java(Exiting.class, List.of(), server.config().urls.get(0)).start();
+        Process process = java(Exiting.class, List.of(), server.config().urls.get(0)).start();
         try {
             answerRead(DUE);
             expectReport("failure", "System.exit", null).respond(200, DUE);
