@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"crypto/tls"
 	"crypto/x509"
+	"encoding/json"
 	"fmt"
 	"io"
 	"log/slog"
@@ -17,7 +18,8 @@ import (
 
 const byteOrderMark = "\ufeff"
 
-// Config configures a [Client].
+// Config configures a [Client]. Printing, logging or encoding it as JSON hides the secret. The exception is a Config
+// in an unexported field, whose methods package fmt cannot call.
 type Config struct {
 	// URLs lists one standalone server, the nodes of one cluster, or a load balancer. Each IP address of a host
 	// name counts as a node. With several entries, a call that reaches a standalone server fails with [ErrInvalid].
@@ -39,15 +41,41 @@ type Config struct {
 }
 
 // ConfigFromEnv reads TICKETING_URL (separated by commas or whitespace), TICKETING_SECRET, TICKETING_SECRET_FILE
-// and TICKETING_TLS_CA.
+// and TICKETING_TLS_CA. A TICKETING_URL that is set but empty gives one empty URL, which [New] refuses.
 func ConfigFromEnv() Config {
+	list, isSet := os.LookupEnv("TICKETING_URL")
+	urls := splitList(list)
+	if isSet && len(urls) == 0 {
+		urls = []string{""}
+	}
 	return Config{
-		URLs:       strings.Fields(strings.ReplaceAll(os.Getenv("TICKETING_URL"), ",", " ")),
+		URLs:       urls,
 		Secret:     os.Getenv("TICKETING_SECRET"),
 		SecretFile: os.Getenv("TICKETING_SECRET_FILE"),
 		CAFile:     os.Getenv("TICKETING_TLS_CA"),
 	}
 }
+
+// splitList returns the entries of a list that is separated by commas or whitespace.
+func splitList(list string) []string { return strings.Fields(strings.ReplaceAll(list, ",", " ")) }
+
+// A redactedConfig has the fields of a [Config], without its secret or its methods.
+type redactedConfig Config
+
+func (c Config) redacted() redactedConfig {
+	if c.Secret != "" {
+		c.Secret = "[redacted]"
+	}
+	return redactedConfig(c)
+}
+
+// Format prints the fields, with a placeholder for the secret.
+func (c Config) Format(state fmt.State, verb rune) {
+	_, _ = fmt.Fprintf(state, fmt.FormatString(state, verb), c.redacted())
+}
+
+// MarshalJSON encodes the fields, with a placeholder for the secret. Decoding still reads a secret.
+func (c Config) MarshalJSON() ([]byte, error) { return json.Marshal(c.redacted()) }
 
 func (c Config) baseURLs() ([]string, error) {
 	if len(c.URLs) == 0 {
@@ -59,6 +87,9 @@ func (c Config) baseURLs() ([]string, error) {
 	}
 	var urls []string
 	for i, text := range c.URLs {
+		if text == "" {
+			return nil, invalid("URL %d is empty; if it comes from TICKETING_URL, list the servers there or unset it", i+1)
+		}
 		// The text stays out of the message because it may contain a password.
 		u, err := url.Parse(text)
 		isHTTP := err == nil && (u.Scheme == "http" || u.Scheme == "https")

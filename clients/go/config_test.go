@@ -61,6 +61,22 @@ func TestEnvironmentConfiguresTLSAndTheSecret(t *testing.T) {
 	}
 }
 
+func TestEmptyURLVariableIsRefused(t *testing.T) {
+	for _, list := range []string{"", " \n", ","} {
+		t.Setenv("TICKETING_URL", list)
+		_, err := ConfigFromEnv().baseURLs()
+		if !errors.Is(err, ErrInvalid) || !strings.Contains(err.Error(), "is empty; if it comes from TICKETING_URL") {
+			t.Errorf("%q: got %v", list, err)
+		}
+	}
+	if err := os.Unsetenv("TICKETING_URL"); err != nil {
+		t.Fatal(err)
+	}
+	if urls, err := ConfigFromEnv().baseURLs(); err != nil || urls[0] != defaultURL {
+		t.Errorf("got %v, %v", urls, err)
+	}
+}
+
 func TestCAFileWithoutURLsNamesTheVariable(t *testing.T) {
 	_, err := Config{CAFile: "ca.pem"}.baseURLs()
 	if err == nil || !strings.Contains(err.Error(), "TICKETING_URL and use ConfigFromEnv") {

@@ -50,8 +50,7 @@ func (e expectations) findMismatch(url string, header http.Header) string {
 }
 
 func describesAs(header http.Header, word string) bool {
-	list := strings.Join(header[serviceHeader], " ")
-	return slices.Contains(strings.Fields(strings.ReplaceAll(list, ",", " ")), word)
+	return slices.Contains(splitList(strings.Join(header[serviceHeader], " ")), word)
 }
 
 func refuseDefault(sign string) string {
@@ -61,7 +60,7 @@ func refuseDefault(sign string) string {
 // findOtherConfig describes a variable or file that suggests other servers than the default, or returns "".
 func findOtherConfig() string {
 	isOther := func(url string) bool { return !strings.EqualFold(strings.TrimRight(url, "/"), defaultURL) }
-	if slices.ContainsFunc(ConfigFromEnv().URLs, isOther) {
+	if slices.ContainsFunc(splitList(os.Getenv("TICKETING_URL")), isOther) {
 		return "TICKETING_URL is set, which only ConfigFromEnv reads"
 	}
 	for _, name := range []string{"TICKETING_SERVERS", "TICKETING_ADMIN_SERVERS"} {

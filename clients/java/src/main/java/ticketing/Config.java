@@ -19,6 +19,7 @@ import java.util.Map;
 import java.util.Optional;
 import java.util.function.Consumer;
 import java.util.function.Function;
+import java.util.stream.Stream;
 import javax.net.ssl.SSLContext;
 import javax.net.ssl.TrustManagerFactory;
 
@@ -43,7 +44,8 @@ public final class Config {
 
     /**
      * Reads {@code TICKETING_URL} (separated by commas or whitespace), {@code TICKETING_SECRET},
-     * {@code TICKETING_SECRET_FILE} and {@code TICKETING_TLS_CA}.
+     * {@code TICKETING_SECRET_FILE} and {@code TICKETING_TLS_CA}. A client refuses a {@code TICKETING_URL}
+     * that is set but empty, unless {@link #urls} replaces it.
      */
     public static Config fromEnv() {
         return from(System.getenv());
@@ -52,11 +54,17 @@ public final class Config {
     static Config from(Map<String, String> env) {
         Function<String, Optional<String>> read =
                 name -> Optional.ofNullable(env.get("TICKETING_" + name)).filter(value -> !value.isEmpty());
-        Config config = read.apply("URL").map(list -> new Config().urls(list.strip().split("[,\\s]+")))
-                .orElseGet(Config::new);
+        var config = new Config();
+        config.urls = urlsIn(env).orElse(null);
         return config.secret(read.apply("SECRET").orElse(""))
                 .secretFile(read.apply("SECRET_FILE").map(Path::of).orElse(null))
                 .caFile(read.apply("TLS_CA").map(Path::of).orElse(null));
+    }
+
+    /** Returns the entries of {@code TICKETING_URL}, if it is set. */
+    static Optional<List<String>> urlsIn(Map<String, String> env) {
+        return Optional.ofNullable(env.get("TICKETING_URL"))
+                .map(list -> Stream.of(list.split("[,\\s]+")).filter(url -> !url.isEmpty()).toList());
     }
 
     /**
@@ -105,7 +113,8 @@ public final class Config {
                     + HOW_TO_SET_URLS);
             return List.of(DEFAULT_URL);
         }
-        check(!urls.isEmpty(), "set at least one URL");
+        check(!urls.isEmpty(), "the list of URLs is empty; if it comes from TICKETING_URL, list the servers "
+                + "there or unset it");
         var bases = new ArrayList<String>();
         for (String url : urls) {
             // The text stays out of the message because it may contain a password.

@@ -60,8 +60,8 @@ final class Expectations {
     }
 
     private static Optional<String> findVariable(Map<String, String> env) {
-        for (String url : env.getOrDefault("TICKETING_URL", "").split("[,\\s]+")) {
-            if (!url.isEmpty() && !url.replaceAll("/+$", "").equalsIgnoreCase(Config.DEFAULT_URL)) {
+        for (String url : Config.urlsIn(env).orElse(List.of())) {
+            if (!url.replaceAll("/+$", "").equalsIgnoreCase(Config.DEFAULT_URL)) {
                 return Optional.of("TICKETING_URL is set, which only Config.fromEnv() reads");
             }
         }

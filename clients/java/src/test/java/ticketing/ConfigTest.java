@@ -78,6 +78,17 @@ class ConfigTest {
     }
 
     @Test
+    void emptyUrlVariableIsRefusedUnlessItIsReplaced() {
+        for (String list : List.of("", " \n", ",")) {
+            var config = Config.from(Map.of("TICKETING_URL", list));
+            var error = assertThrows(IllegalArgumentException.class, config::baseUrls);
+            assertTrue(error.getMessage().contains("is empty; if it comes from TICKETING_URL"));
+            assertEquals(List.of("http://a"), config.urls("http://a").baseUrls());
+        }
+        assertEquals(List.of(Config.DEFAULT_URL), Config.from(Map.of()).baseUrls());
+    }
+
+    @Test
     void caFileWithoutUrlsNamesTheVariable() {
         var config = new Config().caFile(Path.of("ca.pem"));
         var error = assertThrows(IllegalArgumentException.class, config::baseUrls);
@@ -85,7 +96,7 @@ class ConfigTest {
     }
 
     @Test
-    void environmentListsUrlsAndAnEmptyVariableIsUnset() {
+    void environmentListsUrlsAndAnEmptySecretFileIsUnset() {
         var config = Config.from(Map.of("TICKETING_URL", "http://a/, http://b",
                 "TICKETING_SECRET", "s", "TICKETING_SECRET_FILE", ""));
         assertEquals(List.of("http://a", "http://b"), config.baseUrls());
