@@ -9,6 +9,7 @@ import (
 	"log/slog"
 	"strings"
 	"testing"
+	"testing/synctest"
 )
 
 // printedForms returns what fmt, slog and JSON make of a value, alone and in an exported field.
@@ -51,6 +52,7 @@ func TestPrintedClientAndTicketShowNoSecretOrRequestID(t *testing.T) {
 		ticket, err := result()
 		m.is(err, nil)
 		m.equal(acquire.body["request_id"], *ticket.id)
+		synctest.Wait() // Printing reads the fields without their mutexes.
 		for _, value := range []any{m.client, ticket, struct{ ticket *Ticket }{ticket}, ticket.Context()} {
 			for _, form := range printedForms(value) {
 				if strings.Contains(form, "hunter2") || strings.Contains(form, *ticket.id) {
