@@ -9,26 +9,22 @@ import java.io.IOException;
 import java.lang.reflect.Proxy;
 import java.util.ArrayList;
 import java.util.List;
-import java.util.Optional;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CompletionException;
 import java.util.concurrent.ExecutionException;
 import java.util.concurrent.Executors;
-import java.util.concurrent.Flow;
 import java.util.concurrent.Future;
 import java.util.concurrent.FutureTask;
 import java.util.concurrent.ScheduledFuture;
 import java.util.concurrent.TimeUnit;
+import java.util.concurrent.atomic.AtomicInteger;
 import java.util.function.Supplier;
-import java.util.stream.IntStream;
-import java.util.stream.LongStream;
 import java.util.stream.Stream;
 import org.junit.jupiter.api.Test;
 
 /** Work that returns before it has finished. */
 class LazyWorkTest extends Fixture {
     private final CompletableFuture<String> future = new CompletableFuture<>();
-    private final Flow.Publisher<String> publisher = subscriber -> { };
     private CompletableFuture<Ticket> working;
 
     private <T> Client.Work<T, RuntimeException> returning(T value) {
@@ -52,7 +48,7 @@ class LazyWorkTest extends Fixture {
         return pending;
     }
 
-    private void assertRefused(Supplier<?> result) throws Exception {
+    private String assertRefused(Supplier<?> result) throws Exception {
         var scoped = scope(DEFAULTS, returning(result.get()));
         confirmRelease();
         String message = failure(IllegalArgumentException.class, scoped).getMessage();
@@ -60,6 +56,7 @@ class LazyWorkTest extends Fixture {
         var job = job(returning(result.get()));
         confirmRelease();
         assertEquals(message, failure(IllegalArgumentException.class, job).getMessage());
+        return message;
     }
 
     /** Wraps a future as another library would. */
@@ -92,22 +89,6 @@ class LazyWorkTest extends Fixture {
     }
 
     @Test
-    void scopedCallEvaluatesAStreamUnderTheLock() throws Exception {
-        var pending = scope(DEFAULTS, ticket -> Stream.of(ticket).map(held -> held.remaining().toMillis()));
-        confirmRelease();
-        assertEquals(List.of(29_950L), pending.get().toList());
-    }
-
-    @Test
-    void wrappedResultIsReturnedUnfinished() throws Exception {
-        for (Object lazy : List.of(future, Stream.generate(() -> 1), publisher)) {
-            var pending = scope(DEFAULTS, returning(Optional.of(lazy)));
-            confirmRelease();
-            assertSame(lazy, pending.get().orElseThrow());
-        }
-    }
-
-    @Test
     void scheduledFutureIsRefusedAndCancelledUnlessItRunsOnce() throws Exception {
         var timer = Executors.newSingleThreadScheduledExecutor();
         try {
@@ -130,17 +111,6 @@ class LazyWorkTest extends Fixture {
             assertSame(finished, accepted.get());
         } finally {
             timer.shutdownNow();
-        }
-    }
-
-    @Test
-    void jobIsNotRecordedIfAFutureInItsCollectionOrStreamFails() throws Exception {
-        var error = new IOException("disk full");
-        future.completeExceptionally(error);
-        for (Object futures : List.of(List.of("done", future), Stream.of(future))) {
-            var pending = job(returning(futures));
-            confirmRelease();
-            assertSame(error, failure(CompletionException.class, pending).getCause());
         }
     }
 
@@ -179,28 +149,37 @@ class LazyWorkTest extends Fixture {
     }
 
     @Test
-    void streamIsEvaluatedUnderTheLock() throws Exception {
-        var numbers = job(ticket -> IntStream.of(1).parallel()
-                .mapToLong(number -> ticket.remaining().toMillis()));
-        server.expect("advance").respond(200, "{'number': 1, 'token': 7, 'label': ''}");
-        confirmRelease();
-        LongStream loaded = numbers.get().value().orElseThrow();
-        assertTrue(loaded.isParallel());
-        assertEquals(29_950, loaded.sum());
-        var job = job(ticket -> Stream.of("a").map(Integer::parseInt));
-        confirmRelease();
-        failure(NumberFormatException.class, job);
+    void streamIsRefusedAndClosed() throws Exception {
+        var closed = new AtomicInteger();
+        String message = assertRefused(() -> Stream.generate(() -> 1).onClose(closed::incrementAndGet));
+        assertTrue(message.contains("return a list"), message);
+        assertEquals(2, closed.get());
     }
 
     @Test
-    void publisherIsRefused() throws Exception {
-        assertRefused(() -> publisher);
+    void streamThatFailsToCloseHidesNoRunningThread() throws Exception {
+        Stream<?> stream = Stream.empty().onClose(() -> {
+            throw new IllegalStateException();
+        });
+        var pending = scope(DEFAULTS, returning(List.of(stream, Thread.currentThread())));
+        Throwable ofStream = failure(IllegalArgumentException.class, pending).getSuppressed()[0];
+        assertEquals(IllegalStateException.class, ofStream.getSuppressed()[0].getClass());
+        expectSilence();
     }
 
     @Test
-    void iteratorIsAnOrdinaryValue() throws Exception {
-        var pending = scope(DEFAULTS, ticket -> List.of("row").iterator());
+    void callersOwnThreadIsNotUnfinishedWork() throws Exception {
+        var pending = scope(DEFAULTS, ticket -> Thread.currentThread());
         confirmRelease();
-        assertEquals("row", pending.get().next());
+        assertTrue(pending.get().isAlive());
+    }
+
+    @Test
+    void futureMayContainItself() throws Exception {
+        var cycle = new CompletableFuture<Object>();
+        cycle.complete(List.of(cycle));
+        var pending = scope(DEFAULTS, returning(cycle));
+        confirmRelease();
+        assertSame(cycle, pending.get());
     }
 }
