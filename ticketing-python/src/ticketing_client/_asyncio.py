@@ -57,6 +57,12 @@ def _has_finished(owner: Any) -> bool:
     return task is None or task.done()
 
 
+def _is_stranded(owner: Any) -> bool:
+    """Returns whether a task can never resume, because its event loop was closed first."""
+    task = owner() if owner else None
+    return task is not None and not task.done() and task.get_loop().is_closed()
+
+
 def _promise(raises: bool = True, driver: Driver | None = None) -> tuple[asyncio.Future[Any], Tell[Any]]:
     """Returns a future and a thread-safe function that completes it.
 
@@ -253,7 +259,7 @@ class AsyncClient(BaseClient):
         response_grace: Duration = 1,
         unless_full: bool = False,
         label: str | None = None,
-        auto_renew: bool = False,
+        auto_renew: bool | None = None,
         max_hold: Duration | None = None,
         renewable: bool = False,
         limit: int | None = None,
@@ -288,7 +294,7 @@ class AsyncClient(BaseClient):
         response_grace: Duration = 1,
         unless_full: bool = False,
         label: str | None = None,
-        auto_renew: bool = False,
+        auto_renew: bool | None = None,
         max_hold: Duration | None = None,
         renewable: bool = False,
         limit: int | None = None,
@@ -385,7 +391,7 @@ class AsyncClient(BaseClient):
 class AsyncTicket(BaseTicket):
     """A held lock.
 
-    As a context manager, it releases the lock on exit and raises `LockLost` if the hold had already ended.
+    As a context manager, it renews the lock, releases it on exit, and raises `LockLost` if the hold had already ended.
     A garbage-collected ticket stops renewing and expires, with an `UnreleasedTicketWarning`.
     """
 
@@ -476,7 +482,9 @@ class AsyncTicket(BaseTicket):
             self.drop()
 
     async def __aenter__(self) -> AsyncTicket:
-        self._enter(_current_owner())
+        owner = _current_owner()
+        self._enter(owner)
+        self._hold.is_abandoned = functools.partial(_is_stranded, owner)
         return self
 
     async def __aexit__(

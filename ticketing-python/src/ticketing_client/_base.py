@@ -45,6 +45,7 @@ C = TypeVar("C", bound="BaseClient")
 H = TypeVar("H", bound="Handle")
 
 BRIEF_RELEASE = 0.5  # how long a scoped call waits for its release after a signal
+LATE_ENTRY = 0.5  # with less validity than this, a block's first renewal cannot be deferred
 
 
 class Handle:
@@ -332,11 +333,16 @@ class BaseTicket(Handle):
         hold = self._hold
         if hold.is_entered and not hold.is_released:
             raise RuntimeError(f"the ticket for {self.key!r} is already in a `with` block; tickets are not reentrant")
-        if not self.remaining():
+        left = self.remaining()
+        if not left:
             self.drop()
             raise hold.lost_error(self.loss)
         hold.owner = owner
         hold.is_entered = True
+        if hold.terms.auto_renew is None and hold.request_id:  # XR-5
+            hold.is_renewing = True
+            order = self._engine.driver.order if left < LATE_ENTRY else self._engine.direct.defer
+            order(lambda broker, _: broker.renewals.schedule(hold))
 
     def _outlive_block(self) -> None:
         """Keeps the lock after its `with` block, until `drop` is called."""

@@ -187,7 +187,7 @@ class Client(BaseClient):
         response_grace: Duration = 1,
         unless_full: bool = False,
         label: str | None = None,
-        auto_renew: bool = False,
+        auto_renew: bool | None = None,
         max_hold: Duration | None = None,
         renewable: bool = False,
         limit: int | None = None,
@@ -200,7 +200,7 @@ class Client(BaseClient):
                 acquires all of them or none.
             min_work_budget: The minimum lease that must remain when the ticket is returned. It should cover the
                 work, expected pauses and the commit.
-            wait: The time limit for the whole acquire, up to 255, or 65,535 with `auto_renew`. 0 makes a single
+            wait: The time limit for the whole acquire, up to 255, or 65,535 with `auto_renew=True`. 0 makes a single
                 attempt without queueing.
             lease: How long the lock is held unless released or renewed, 1 to 250. On the base protocol, time spent
                 waiting counts against the ticket's validity, so choose `lease > wait + min_work_budget` there.
@@ -208,7 +208,8 @@ class Client(BaseClient):
                 ordinary timeout raise `Timeout` instead of `Indeterminate`.
             unless_full: Raise `ClientCapacity` instead of waiting if `max_in_flight` is reached.
             label: Up to 128 bytes that identify the holder to operators.
-            auto_renew: Renew the lease in the background until the ticket is released or lost.
+            auto_renew: Whether to renew the lease in the background until the ticket is released or lost. By default,
+                the ticket renews while it is inside a `with` block, if the server can renew.
             max_hold: The limit on the total hold time, including renewals.
             renewable: Raise `Unsupported` instead of acquiring a lock that `renew` could not extend.
             limit: The maximum number of holders of the key while this one holds it, 1 to 65,535. The default is 1,
@@ -245,7 +246,7 @@ class Client(BaseClient):
         response_grace: Duration = 1,
         unless_full: bool = False,
         label: str | None = None,
-        auto_renew: bool = False,
+        auto_renew: bool | None = None,
         max_hold: Duration | None = None,
         renewable: bool = False,
         limit: int | None = None,
@@ -347,7 +348,7 @@ class Client(BaseClient):
 class Ticket(BaseTicket):
     """A held lock.
 
-    As a context manager, it releases the lock on exit and raises `LockLost` if the hold had already ended.
+    As a context manager, it renews the lock, releases it on exit, and raises `LockLost` if the hold had already ended.
     A garbage-collected ticket stops renewing and expires, with an `UnreleasedTicketWarning`.
     """
 

@@ -154,7 +154,7 @@ class Direct:
         self._exchanges: dict[Exchange, bool] = {}  # whoever pops one, its loop or the I/O thread, reads the reply
         self._deferred: deque[Order] = deque()
         self._is_supervised = False  # the I/O thread will call `_supervise` within `TIMEOUT`
-        self._due_at = -math.inf  # the deadline of the latest exchange
+        self._due_at = -math.inf  # the deadline of the latest exchange, or of the deferred orders
         self._paused_until = -math.inf
         driver.on_stop = self._idle.clear
         driver.before_order = self._complete
@@ -338,8 +338,10 @@ class Direct:
         if self._is_supervised:
             self._deferred.append(order)
             self._ensure_supervised()
-        else:
-            self._driver.order(order)
+            return
+        if not is_uwsgi_master():  # where the thread may become dormant
+            self._due_at = now() + TIMEOUT  # so that the next orders need no wake-up
+        self._driver.order(order)
 
     def _ensure_supervised(self) -> None:
         if self._broker.is_closing:

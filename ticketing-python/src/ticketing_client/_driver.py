@@ -201,9 +201,7 @@ class Driver:
 
     def _has_work(self) -> bool:
         broker = self._broker
-        is_timed = any(
-            (hold.terms.auto_renew or hold.watchers) and not hold.is_over for hold in broker.holds.snapshot()
-        )
+        is_timed = any((hold.is_renewing or hold.watchers) and not hold.is_over for hold in broker.holds.snapshot())
         has_requests = broker.renewals or broker.queries or not broker.is_idle
         return bool(is_timed or has_requests or self._checks or broker.is_closing)
 

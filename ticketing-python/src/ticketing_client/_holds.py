@@ -50,6 +50,7 @@ class Hold:
         self.is_entered = False  # a `with` block is running
         self.owner: object = None  # the thread, greenlet or task that uses the ticket
         self.origin: tuple[Channel, int] | None = None  # the granting base connection and its session (CR-2)
+        self.is_renewing = bool(terms.auto_renew)
         self.renew_at = math.inf
         self.renewal_error: AcquireError | None = None  # the latest refusal since the last confirmed renewal
         self.check_at = -math.inf  # the pending expiry timer for `watchers`

@@ -174,7 +174,8 @@ class BaseLock(Handle, Generic[K]):
             # The owner's end alone proves nothing, because a block may pass to another thread with its exit method.
             owner = block.owner
             has_finished = self._has_finished
-            ticket._hold.is_abandoned = lambda: not exit_method() and has_finished(owner)
+            is_stranded = ticket._hold.is_abandoned or (lambda: False)
+            ticket._hold.is_abandoned = lambda: is_stranded() or (not exit_method() and has_finished(owner))
         _entered.set((*(other for other in _entered.get() if other()), weakref.ref(block)))
         self._blocks[block] = None
         return ticket

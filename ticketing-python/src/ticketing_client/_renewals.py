@@ -33,7 +33,7 @@ class Renewals:
 
     def schedule(self, hold: Hold) -> None:
         """Schedules the next automatic renewal for when two thirds of the lease remain (XR-5)."""
-        if hold.terms.auto_renew and hold.lease_until - hold.terms.grace < hold.max_until:
+        if hold.is_renewing and not hold.is_released and hold.lease_until - hold.terms.grace < hold.max_until:
             hold.renew_at = hold.lease_until - hold.terms.lease * 2 / 3
             self._timers.wake(hold.renew_at, hold)
 

@@ -137,7 +137,7 @@ class Terms(NamedTuple):
     response_grace: float
     unless_full: bool
     label: bytes
-    auto_renew: bool
+    auto_renew: bool | None  # `None` renews inside a `with` block, if the server can renew
     max_hold: float
     limit: int
     features: int  # the mask that a connection needs to carry this acquire
@@ -158,14 +158,14 @@ class Terms(NamedTuple):
         response_grace: Duration,
         unless_full: bool,
         label: str | None = None,
-        auto_renew: bool = False,
+        auto_renew: bool | None = None,
         max_hold: Duration | None = None,
         renewable: bool = False,
         limit: int | None = None,
         shared: bool = False,
     ) -> Terms:
         keys = _check_keys(key)
-        if not isinstance(auto_renew, bool):
+        if not (auto_renew is None or isinstance(auto_renew, bool)):
             raise wrong_type("auto_renew", "a bool", auto_renew)
         if not isinstance(renewable, bool):
             raise wrong_type("renewable", "a bool", renewable)
