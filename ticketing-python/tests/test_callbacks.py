@@ -110,7 +110,7 @@ class LossCallbacks(ServerTest):
             ticket.on_lost(lambda loss: (time.sleep(0.2), print("finished with", loss, file=sys.stderr)))
             ticket.on_lost(lambda _: time.sleep(LEASE))
             import atexit  # the loss comes just before the client's handler, so no greenlet can run in between
-            atexit.register(client._engine.driver.order, lambda broker, at: broker.revoke(at, [ticket._hold]))
+            atexit.register(client._engine.driver.order, lambda broker, at: broker.end_tickets(at, [ticket._hold]))
         """
         self.assertRegex(self.run_program(self.serve(), program), r"(?s)with Loss.CLOSED.*exiting before .* finished")
         self.assertRegex(self.run_program(self.serve(), program, PATCH), "exiting before .* has started")

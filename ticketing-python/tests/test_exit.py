@@ -31,7 +31,7 @@ class Exit(ServerTest):
             self.assert_held(self.other, key)
 
     def test_ticket_renews_until_a_later_handler_releases_it(self) -> None:
-        for ending in ("ticket.release()", f"({DELAY}, ticket.drop())", "client.close()"):
+        for ending in ("ticket.release()", f"({DELAY}, ticket.drop())"):
             program = f"""
                 ticket = client.acquire("k", auto_renew=True, **{{**TERMS, "lease": 3}})
                 late.append(lambda: print("loss:", ticket.wait_lost(3.5), file=sys.stderr))
@@ -41,6 +41,34 @@ class Exit(ServerTest):
             with self.subTest(ending):
                 self.assertIn("loss: None", self.run_program(self.address, program, LATE))
                 self.assertFalse(self.other.holders("k"))
+
+    def test_closing_releases_no_ticket_whose_work_may_be_running(self) -> None:
+        programs = {
+            "signal": """
+                signal.signal(signal.SIGTERM, lambda *_: client.close())
+                ticket = client.acquire("signal", **TERMS)
+                signal.raise_signal(signal.SIGTERM)
+                assert ticket.loss is Loss.CLOSED and not ticket.remaining()
+            """,
+            "atexit": """
+                atexit.register(client.close)
+                ticket = client.acquire("atexit", auto_renew=True, **TERMS)
+            """,
+            "async": """
+                async def main():
+                    client = AsyncClient.from_env()
+                    ticket = await client.acquire("async", **TERMS)
+                    await client.close()
+                    assert ticket.loss is Loss.CLOSED
+
+                asyncio.run(main())
+            """,
+        }
+        for key, program in programs.items():
+            with self.subTest(key):
+                errors = self.run_program(self.address, program, "import atexit")
+                self.assertRegex(errors, r"\Aclosing the client with 1 lock\(s\) held.*expire.*\n\Z")
+                self.assert_held(self.other, key)
 
     def test_pending_releases_and_cancels_finish(self) -> None:
         program = f"""

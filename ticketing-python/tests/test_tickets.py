@@ -94,7 +94,7 @@ class Tickets(ServerTest):
         self.assertEqual(self.client(address).holders("k").holder_count, 2)
 
     @mock.patch("ticketing_client._broker.CLOSE_TIMEOUT", PATIENCE)
-    def test_close_releases_only_the_callers_tickets(self) -> None:
+    def test_leaving_the_client_releases_only_the_callers_tickets(self) -> None:
         address = self.serve()
         observer, entered = self.client(address), threading.Event()
 

@@ -374,8 +374,8 @@ class AsyncClient(BaseClient):
     watch.__doc__ = Client.watch.__doc__
 
     async def close(self) -> None:
-        """Releases the calling task's tickets, stops `with_lock` calls, waits up to 5 s for releases, and closes."""
-        await _ask(self._engine.driver, self._close(_current_owner()))
+        """Stops `with_lock` calls, waits up to 5 s for releases, and closes. Unreleased tickets are left to expire."""
+        await _ask(self._engine.driver, self._close(_current_owner(), releases=False))
 
     async def __aenter__(self) -> AsyncClient:
         return self
@@ -385,7 +385,7 @@ class AsyncClient(BaseClient):
             self._engine.driver.order(Broker.close)  # a finalizer cannot await
         else:
             self._adopt(_has_finished, _current_owner())
-            await self.close()
+            await _ask(self._engine.driver, self._close(_current_owner(), releases=True))
 
 
 class AsyncTicket(BaseTicket):

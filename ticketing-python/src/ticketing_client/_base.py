@@ -189,17 +189,27 @@ class BaseClient(Handle):
             if hold.owner and not hold.is_entered and has_finished(hold.owner):
                 hold.owner = caller
 
-    def _close(self, caller: object) -> Question[None]:
-        """Releases the caller's tickets, which it cannot release while it waits for the client to close."""
+    def _close(self, caller: object, releases: bool) -> Question[None]:
+        """Ends the caller's tickets, which it cannot release while it waits for the client to close.
+
+        Only the end of the client's `with` block `releases` them. Other callers, such as a signal handler or an exit
+        handler, may have interrupted their work or left it running.
+        """
         self._is_closed = True
         own = [hold for hold in self._engine.broker.holds.snapshot() if hold.owner and hold.owner == caller]
         idle = [hold for hold in own if not hold.is_entered]
         count = sum(hold.remaining(now()) > 0 for hold in idle)
-        if count:
+        if count and releases:
             log.warning("closing the client releases %d lock(s) that the caller still holds", count)
+        elif count:
+            log.warning(
+                "closing the client with %d lock(s) held; they stay held until their leases expire; "
+                "use `with` to release a lock when its work ends",
+                count,
+            )
 
         def close(broker: Broker, at: float, tell: Tell[None]) -> None:
-            broker.revoke(at, idle)
+            broker.end_tickets(at, idle, releases)
             if len(idle) == len(own):
                 broker.close(at, tell)
             else:  # the caller has yet to leave its `with` block

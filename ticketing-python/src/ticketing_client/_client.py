@@ -334,15 +334,15 @@ class Client(BaseClient):
         return Watch(self, key, on_stale)
 
     def close(self) -> None:
-        """Releases the calling thread's tickets, stops `with_lock` calls, waits up to 5 s for releases, and closes."""
-        self._engine.driver.wait(self._close(_current_owner()), None)
+        """Stops `with_lock` calls, waits up to 5 s for releases, and closes. Unreleased tickets are left to expire."""
+        self._engine.driver.wait(self._close(_current_owner(), releases=False), None)
 
     def __enter__(self) -> Client:
         return self
 
     def __exit__(self, *_: object) -> None:
         self._adopt(_has_finished, _current_owner())
-        self.close()
+        self._engine.driver.wait(self._close(_current_owner(), releases=True), None)
 
 
 class Ticket(BaseTicket):
