@@ -7,10 +7,8 @@ import itertools
 import multiprocessing
 import sqlite3
 import subprocess
-import sys
 import threading
 import time
-import unittest
 from concurrent.futures import CancelledError, Future, ProcessPoolExecutor, ThreadPoolExecutor
 from contextlib import closing
 from functools import partial
@@ -20,7 +18,7 @@ from unittest import mock
 from support import PATIENCE, until
 from test_once import RAN, WAIT, OnceTest, fail
 
-from ticketing_client import AsyncClient, LockLost
+from ticketing_client import AsyncClient
 
 WRAP = "wrap it in an object"
 LONG = {**WAIT, "lease": 250}
@@ -34,7 +32,7 @@ async def async_generator():
     yield
 
 
-LAZY = (async_generator, lambda: asyncio.sleep(0), lambda: [asyncio.sleep(0)])
+LAZY = (generator, async_generator, lambda: asyncio.sleep(0), lambda: [asyncio.sleep(0)])
 
 
 class Deferred:
@@ -66,7 +64,7 @@ class LazyTest(OnceTest):
         fail()
 
     def collections(self):
-        """Returns functions that each start `locked_step` inside a collection or an iterator."""
+        """Returns functions that each start `locked_step` inside a collection."""
 
         def start():
             return self.threads.submit(self.noted_step)
@@ -75,22 +73,15 @@ class LazyTest(OnceTest):
             lambda: [1, start()],
             lambda: ([start()],),
             lambda: {start()},
-            lambda: (start() for _ in "a"),
             lambda: self.threads.submit(lambda: [start()]),
             lambda: self.threads.map(self.noted_step, "a"),
         )
 
     def failing_collections(self):
         """Like `collections`, but something else fails first."""
-
-        def rows():
-            yield self.threads.submit(self.noted_step)
-            fail()
-
         return (
             lambda: [self.threads.submit(fail), self.threads.submit(self.noted_step)],
             lambda: self.threads.map(lambda step: step(), [fail, self.noted_step]),
-            rows,
         )
 
     def noted_step(self, *_) -> None:
@@ -99,105 +90,6 @@ class LazyTest(OnceTest):
     def assert_one_step(self) -> None:
         self.assertEqual(self.steps, [7])
         self.steps.clear()
-
-    def check_map_with_unknown_calls(self, start_map) -> None:
-        """Both clients release after the whole result of `start_map`, and not after a failure in the middle of it."""
-
-        async def run_async(work):
-            async with AsyncClient(self.address, secret_file=self.secret) as locks:
-                return await locks.once("k", next(self.numbers), lambda _: asyncio.sleep(0, work()), **LONG)
-
-        def fail_after_the_start() -> None:
-            has_started.wait(PATIENCE)
-            fail()
-
-        def keep_running() -> None:
-            has_started.set()
-            may_end.wait(PATIENCE)
-
-        has_started = threading.Event()
-        may_end = threading.Event()
-        self.addCleanup(may_end.set)
-        for run in (
-            lambda work: self.jobs.once("k", next(self.numbers), lambda *_: work(), **LONG),
-            lambda work: asyncio.run(run_async(work)),
-        ):
-            self.assertEqual(list(run(lambda: start_map(self.locked_step, "abc")).value), [7, 7, 7])
-            self.assertFalse(self.other.holders("k"))
-            has_started.clear()
-            with self.assertLogs("ticketing_client") as logs:
-                with self.assertRaises(ZeroDivisionError):
-                    run(lambda: start_map(lambda step: step(), [fail_after_the_start, keep_running]))
-                self.assert_held(self.other, "k")
-                until(lambda logs=logs: "to expire" in str(logs.output))
-            self.assertIn("Executor.map", str(logs.output))
-            self.assert_held(self.other, "k")
-            self.other.release("k", self.other.holders("k").holders[0].token)
-
-
-@unittest.skipIf(sys.version_info < (3, 14), "needs the `buffersize` of `Executor.map`")
-class BufferedMap(LazyTest):
-    def check_waits(self, start_map, error) -> None:
-        """Both clients raise `error` only after the call of `noted_step` has ended, and then release."""
-
-        async def run_async():
-            async with AsyncClient(self.address, secret_file=self.secret) as locks:
-                await locks.once("k", 1, lambda _: asyncio.sleep(0, start_map()), **LONG)
-
-        for run in (lambda: self.jobs.once("k", 1, lambda *_: start_map(), **LONG), lambda: asyncio.run(run_async())):
-            self.assertRaises(error, run)
-            self.assert_one_step()
-            self.assertFalse(self.other.holders("k"))
-        self.assertIs(self.next_status(), RAN)
-
-    def test_every_call_runs_under_the_lock(self) -> None:
-        result = self.jobs.once("k", 1, lambda *_: self.threads.map(self.locked_step, "abc", buffersize=1), **LONG)
-        self.assertEqual(list(result.value), [7, 7, 7])
-        self.assertFalse(self.other.holders("k"))
-
-    def test_failure_waits_for_a_call_that_was_submitted_during_the_evaluation(self) -> None:
-        both = threading.Barrier(2, timeout=PATIENCE)
-
-        def call(step):
-            if step is not int:
-                both.wait()
-            return step()
-
-        steps = [int, int, int, fail, self.noted_step]
-        self.check_waits(lambda: self.threads.map(call, steps, buffersize=2), ZeroDivisionError)
-
-    def test_timeout_waits_for_the_call_that_timed_out(self) -> None:
-        has_started = threading.Event()
-
-        def call(_) -> None:
-            has_started.set()
-            self.noted_step()
-
-        def start_map():
-            has_started.clear()
-            results = self.threads.map(call, "a", timeout=0, buffersize=1)
-            has_started.wait(PATIENCE)
-            return results
-
-        # Without the patch, a slow machine could let the call end before the map's first step.
-        with mock.patch("concurrent.futures._base._result_or_cancel", side_effect=TimeoutError):
-            self.check_waits(start_map, TimeoutError)
-
-    def test_failure_waits_for_the_other_calls_of_a_process_pool(self) -> None:
-        done = self.files / "done"
-        commands = [
-            ["sh", "-c", 'until [ -e "$0.started" ]; do sleep 0.01; done; false', done],
-            ["sh", "-c", 'touch "$0.started"; sleep 0.5; touch "$0"', done],
-        ]
-        with ProcessPoolExecutor(2, multiprocessing.get_context("spawn")) as processes:
-            with self.assertRaises(subprocess.CalledProcessError):
-                self.jobs.once("k", 1, lambda *_: processes.map(subprocess.check_call, commands, buffersize=1), **LONG)
-            self.assertTrue(done.exists())
-        self.assertFalse(self.other.holders("k"))
-
-    def test_unknown_buffer_leaves_the_lock_to_expire_after_a_failure(self) -> None:
-        with mock.patch("inspect.getgeneratorlocals", return_value={}):
-            self.check_map_with_unknown_calls(partial(self.threads.map, buffersize=2))
 
 
 class Blocking(LazyTest):
@@ -212,7 +104,7 @@ class Blocking(LazyTest):
 
     def test_unknown_calls_of_a_map_leave_the_lock_to_expire(self) -> None:
         with mock.patch("inspect.getgeneratorlocals", return_value={}), self.assertLogs("ticketing_client") as logs:
-            self.job(lambda: [self.threads.map(int, "1")])
+            self.assertRaisesRegex(TypeError, "return a list", self.job, lambda: self.threads.map(int, "1"))
             until(lambda: "to expire" in str(logs.output))
         self.assert_held(self.other, "k")
 
@@ -327,31 +219,23 @@ class Blocking(LazyTest):
         self.assertRaisesRegex(RuntimeError, "closed", call.result, PATIENCE)
         until(lambda: not self.other.holders("k"))
 
-    def test_lazy_iterator_runs_under_the_lock(self) -> None:
+    def test_lazy_iterator_is_refused_and_never_runs(self) -> None:
         for make in (
-            lambda: (self.locked_step() for _ in "a"),
-            lambda: map(self.locked_step, "a"),
-            lambda: itertools.starmap(self.locked_step, [()]),
-            lambda: itertools.chain(map(self.locked_step, "a")),
+            lambda: (fail() for _ in "a"),
+            lambda: map(fail, "a"),
+            lambda: filter(fail, "a"),
+            lambda: zip(iter(fail, None)),
+            lambda: enumerate(iter(fail, None)),
+            lambda: itertools.groupby("ab", fail),
         ):
-            self.assertEqual(list(self.job(make)), [7])
-        self.assertEqual(list(self.job(lambda: enumerate(map(self.locked_step, "a")))), [(0, 7)])
-        groups = self.job(lambda: itertools.groupby("ab", self.locked_step))
-        self.assertEqual([(key, list(group)) for key, group in groups], [(7, ["a", "b"])])
-        with mock.patch("ticketing_client._lazy.MAX_ITEMS", 10), self.assertRaisesRegex(TypeError, WRAP):
-            self.job(itertools.count)
+            self.assertRaisesRegex(TypeError, "lazy.*return a list", self.job, make)
+        self.assertIs(self.next_status(), RAN)
 
-    def test_generator_is_not_resumed_after_a_loss(self) -> None:
-        def rows(ticket, stop):
-            self.other.release("k", ticket.token)
-            stop.wait(PATIENCE)
-            yield
-            resumed.append(True)
-
-        resumed = []
-        with self.assertRaises(LockLost):
-            self.jobs.once("k", 1, lambda *arguments: rows(*arguments), **WAIT, lease=2)
-        self.assertEqual(resumed, [])
+    def test_map_of_an_executor_keeps_its_results(self) -> None:
+        with ProcessPoolExecutor(2, multiprocessing.get_context("spawn")) as processes:
+            for executor in (self.threads, processes):
+                results = self.job(partial(executor.map, int, "123", chunksize=2))
+                self.assertEqual(list(results), [1, 2, 3])
 
     def test_ordinary_iterator_is_returned_untouched(self) -> None:
         with closing(sqlite3.connect(":memory:")) as database:
@@ -454,20 +338,6 @@ class Async(LazyTest):
 
         self.check(test)
         self.assertIs(self.next_status(), RAN)
-
-    def test_iterator_over_loaded_data_is_returned(self) -> None:
-        async def test():
-            for make in (lambda: iter("ab"), lambda: (letter for letter in "ab")):
-                self.assertEqual(list(await self.job(make)), ["a", "b"])
-
-        self.check(test)
-
-    def test_lazy_iterator_runs_under_the_lock(self) -> None:
-        async def test():
-            for make in (lambda: (self.locked_step() for _ in "a"), lambda: itertools.starmap(self.locked_step, [()])):
-                self.assertEqual(list(await self.job(make)), [7])
-
-        self.check(test)
 
     def test_cancelled_task_in_the_result_is_an_error_and_does_not_cancel_the_caller(self) -> None:
         async def test():

@@ -64,9 +64,9 @@ class Client(BaseClient):
         """Holds a lock with automatic renewal while `work(ticket, stop)` runs in this thread, and returns its result.
 
         `stop` is set when the lock is lost, the grace begins or the client starts to close. It is also set when `work`
-        ends, before the release, for any threads that `work` has left behind. If `work` returns futures or a lazy
-        iterator, the call completes them under the lock. The other options are those of `acquire`, except that a `wait`
-        below 5 s tries once, and then queues for the remainder.
+        ends, before the release, for any threads that `work` has left behind. If `work` returns futures, the call waits
+        for them under the lock. The other options are those of `acquire`, except that a `wait` below 5 s tries once,
+        and then queues for the remainder.
 
         Args:
             grace: How long before the ticket's validity ends to set `stop`, if no renewal is confirmed. It is at most
@@ -76,6 +76,7 @@ class Client(BaseClient):
             AcquireError: The lock was not acquired, and `work` did not run.
             LockLost: The hold ended, or the grace began, before `work` ended. Its `__cause__` is the exception of
                 `work`, if any.
+            TypeError: `work` returned something that would run without the lock, such as a generator.
         """
         check_eager("work", work)
         acquires = scoped_acquires(key, min_work_budget, wait, lease, label, max_hold, limit, shared, grace)

@@ -14,9 +14,7 @@ import sys
 import threading
 import traceback
 import weakref
-from collections import deque
 from collections.abc import Iterator
-from concurrent.futures import Future
 from types import CodeType, FrameType
 from typing import Any, Callable
 
@@ -163,21 +161,11 @@ def executor_futures(iterator: object) -> list[object] | None:
 
     After a failure, the iterator abandons the calls that are running.
     """
-    futures = _submitted(iterator)
-    return list(futures) if isinstance(futures, (list, tuple, set)) else None
-
-
-def executor_buffer(iterator: object) -> deque[Future[Any]] | None:
-    """Returns the queue that `Executor.map` refills at each step, if it has a `buffersize` and that queue is known."""
-    futures = _submitted(iterator) if is_executor_iterator(iterator) else None
-    return futures if isinstance(futures, deque) else None
-
-
-def _submitted(iterator: object) -> object:
     variables = inspect.getgeneratorlocals(iterator) if inspect.isgenerator(iterator) else {}
     if "iterable" in variables:  # `ProcessPoolExecutor` flattens the results of its chunks
-        return _submitted(variables["iterable"])
-    return variables.get("fs")
+        return executor_futures(variables["iterable"])
+    futures = variables.get("fs")  # a deque with `buffersize`
+    return list(futures) if isinstance(futures, (list, tuple, set)) else None
 
 
 # The cancellation of tasks.

@@ -4,25 +4,23 @@ from __future__ import annotations
 
 import asyncio
 import inspect
-import itertools
 from collections.abc import Coroutine
 from concurrent.futures import CancelledError, Future, wait
 from contextlib import suppress
+from types import AsyncGeneratorType, GeneratorType
 from typing import Any, TypeVar, cast
 
 from ._base import BaseTicket
-from ._internals import executor_buffer, executor_futures, is_executor_iterator
+from ._internals import executor_futures, is_executor_iterator
 from ._runtime import LONGEST_SLEEP, running_loop
 from ._scope import Scope
 from ._terms import wrong_type
 
 T = TypeVar("T")
 
-MAX_ITEMS = 1_000_000  # of a lazy iterator, which may be endless
-
-_UNKNOWN_CALLS = "the client cannot wait for the remaining calls of the returned `Executor.map`"
 _WRAP = "to return unfinished work on purpose, wrap it in an object, such as a dict"
 _FUTURES = (Future, asyncio.Future)
+_LAZY = (GeneratorType, AsyncGeneratorType, map, filter, zip, enumerate)
 _PLAIN = {str, bytes, int, float, dict, type(None)}  # skipped quickly, because a result may have millions
 
 
@@ -41,17 +39,9 @@ def _refusal(reason: str) -> TypeError:
 
 def finish(value: T, scope: Scope) -> T:
     """Returns the result of blocking work once nothing in it is left to run."""
-    if type(value) in _PLAIN:
-        return value
-    _wait_for_parts(value, scope)
-    if not _is_lazy_iterator(value):
-        return value
-    items: list[object] = []
-    try:
-        _evaluate(value, items, scope)
-    finally:
-        _wait_for_parts(items, scope)
-    return cast(T, (item for item in items))
+    if type(value) not in _PLAIN:
+        _wait_for_parts(value, scope)
+    return value
 
 
 async def finish_async(started: Any, scope: Scope) -> Any:
@@ -65,14 +55,7 @@ async def finish_async(started: Any, scope: Scope) -> Any:
     if inspect.isawaitable(value) and not isinstance(value, (Coroutine, asyncio.Future)):
         value = await value  # the caller gets the result, because another `await` could repeat the work
     await _await_parts(value, scope)
-    if not _is_lazy_iterator(value):
-        return value
-    items: list[object] = []
-    try:
-        _evaluate(value, items, scope)
-    finally:
-        await _await_parts(items, scope)
-    return (item for item in items)
+    return value
 
 
 async def outlast(future: asyncio.Future[T]) -> T:
@@ -83,43 +66,8 @@ async def outlast(future: asyncio.Future[T]) -> T:
     return future.result()
 
 
-def _is_lazy_iterator(value: object) -> bool:
-    is_builtin = isinstance(value, (map, filter, zip, enumerate)) or type(value).__module__ == "itertools"
-    return is_builtin or inspect.isgenerator(value) or is_executor_iterator(value)
-
-
-def _evaluate(iterator: Any, items: list[object], scope: Scope) -> None:
-    """Runs an iterator under the lock. It cannot be refused, because it may only present loaded data.
-
-    The caller waits for the futures in `items`, also after a failure.
-    """
-    ticket = cast(BaseTicket, scope.ticket)
-    if isinstance(iterator, itertools.groupby):  # each group is valid only until the next one
-        iterator = ((key, iter(list(group))) for key, group in iterator)
-    buffer = executor_buffer(iterator)
-    calls = list(buffer or ())  # a copy, because each step removes the call that it waits for
-    try:
-        for item in iterator:
-            calls = list(buffer or ())
-            items.append(item)
-            ticket._check_signal()
-            if len(items) > MAX_ITEMS:
-                raise _refusal(f"the returned iterator is lazy and has over {MAX_ITEMS} items; return a list instead")
-    except Exception:  # an interrupt could have come between the start of a call and its entry into the buffer
-        if buffer is not None:
-            items.extend(_abandon(call) for call in {*calls, *buffer})
-            ticket._hold.doubts -= {_UNKNOWN_CALLS}
-        raise
-    ticket._hold.doubts -= {_UNKNOWN_CALLS}  # an executor's iterator ends only after all of its calls
-
-
-def _abandon(call: Future[Any]) -> Future[None]:
-    """Cancels a call unless it has started, and returns a future that succeeds when the call has ended."""
-    end: Future[None] = Future()
-    end.set_running_or_notify_cancel()
-    call.cancel()
-    call.add_done_callback(lambda _: end.set_result(None))
-    return end
+def _is_lazy(kind: type) -> bool:
+    return issubclass(kind, _LAZY) or kind.__module__ == "itertools"
 
 
 class _Parts:
@@ -152,8 +100,6 @@ class _Parts:
         elif (error := future.exception()) is not None:
             self.fail(error)
         else:
-            if _is_lazy_iterator(future.result()):
-                self.fail(_refusal("the iterator in the returned future would run without the lock; return a list"))
             self._search(future.result())
 
     def _search(self, result: object) -> None:
@@ -167,15 +113,16 @@ class _Parts:
             elif is_executor_iterator(value):
                 futures = executor_futures(value)
                 if futures is None:
-                    self._hold.doubts |= {_UNKNOWN_CALLS}
+                    self._hold.doubts |= {"the client cannot wait for the calls of the returned `Executor.map`"}
+                    self.fail(_refusal("the returned `Executor.map` would make calls without the lock; return a list"))
                 values.extend(futures or ())
             elif isinstance(value, Coroutine):
                 value.close()
                 self.fail(_refusal("the returned coroutine would run without the lock; await it, with AsyncClient"))
-            elif inspect.isasyncgen(value):
-                self.fail(_refusal("the returned async generator would run without the lock; return a list"))
             elif isinstance(value, Future) or inspect.isawaitable(value):
                 self._found.append(value)
+            elif _is_lazy(type(value)):
+                self.fail(_refusal("the returned iterator is lazy, and would run without the lock; return a list"))
 
 
 def _wait_for_parts(value: object, scope: Scope) -> None:
