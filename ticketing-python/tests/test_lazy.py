@@ -9,14 +9,19 @@ import sqlite3
 import subprocess
 import threading
 import time
-from concurrent.futures import CancelledError, Future, ProcessPoolExecutor, ThreadPoolExecutor
+from concurrent.futures import CancelledError, Future, ProcessPoolExecutor, ThreadPoolExecutor, as_completed
 from contextlib import closing
+from contextvars import ContextVar
+from datetime import date
+from decimal import Decimal
 from functools import partial
+from multiprocessing.pool import ThreadPool
 from types import SimpleNamespace
 from unittest import mock
 
 from support import PATIENCE, until
 from test_once import RAN, WAIT, OnceTest, fail
+from werkzeug.local import LocalProxy
 
 from ticketing_client import AsyncClient
 
@@ -243,6 +248,59 @@ class Blocking(LazyTest):
             self.assertIs(self.job(lambda: cursor), cursor)
             self.assertEqual(list(cursor), [(1,)])
 
+    def test_flask_proxy_is_returned_with_or_without_a_target(self) -> None:
+        for proxy in (LocalProxy(SimpleNamespace), LocalProxy(dict), LocalProxy(ContextVar("unset"))):
+            self.assertIs(self.job(lambda proxy=proxy: proxy), proxy)
+
+    def test_each_proxy_is_treated_as_its_target(self) -> None:
+        proxies = [LocalProxy(SimpleNamespace), LocalProxy(ContextVar("unset")), LocalProxy(partial(Deferred, fail))]
+        self.assertRaisesRegex(TypeError, "awaitable", self.job, lambda: proxies)
+
+    def test_each_ordinary_class_is_examined_once(self) -> None:
+        rows = [(number, date.fromordinal(number), Decimal(number)) for number in range(1, 1000)]
+        with mock.patch("ticketing_client._lazy._may_be_unfinished", return_value=False) as examine:
+            self.assertIs(self.job(lambda: rows), rows)
+        self.assertEqual(examine.call_args_list, [mock.call(date), mock.call(Decimal)])
+
+    def test_handle_that_stands_for_no_leftover_work_is_returned(self) -> None:
+        closed = multiprocessing.Process()
+        closed.close()
+        with ThreadPool(1) as pool:
+            finished = pool.imap(int, "12")
+            pool.close()
+            pool.join()
+        values = [threading.current_thread(), multiprocessing.current_process(), closed, finished]
+        self.assertIs(self.job(lambda: values), values)
+        self.assertEqual(list(finished), [1, 2])
+
+    def test_running_pool_iterator_with_chunks_leaves_the_lock_to_expire(self) -> None:
+        may_end = threading.Event()
+        with ThreadPool(1) as pool, self.assertLogs("ticketing_client") as logs:
+            self.assertRaises(TypeError, self.job, lambda: pool.imap(may_end.wait, [PATIENCE] * 2, chunksize=2))
+            until(lambda: "to expire" in str(logs.output))
+            may_end.set()
+        self.assert_held(self.other, "k")
+
+    def test_futures_of_as_completed_are_waited_for(self) -> None:
+        with ThreadPoolExecutor(1) as threads:
+            for collect in (list, dict.fromkeys):
+                futures = collect([threads.submit(time.sleep, 0.1)])
+                completed = self.job(partial(as_completed, futures))
+                self.assertTrue(all(future.done() for future in futures))
+                self.assertEqual(list(completed), list(futures))
+
+    def test_interrupted_wait_does_not_release_the_lock_of_a_running_thread(self) -> None:
+        future = Future()
+        thread = threading.Timer(PATIENCE, fail)
+        thread.start()
+        self.addCleanup(thread.cancel)
+        with mock.patch("ticketing_client._lazy.wait", side_effect=KeyboardInterrupt):
+            self.assertRaises(KeyboardInterrupt, self.job, lambda: [future, thread])
+        with self.assertLogs("ticketing_client") as logs:
+            future.set_result(None)
+            until(lambda: "to expire" in str(logs.output))
+        self.assert_held(self.other, "k")
+
     def test_collection_that_contains_itself_is_returned(self) -> None:
         cycle = []
         cycle.append(cycle)
@@ -338,6 +396,30 @@ class Async(LazyTest):
 
         self.check(test)
         self.assertIs(self.next_status(), RAN)
+
+    def test_flask_proxy_is_not_awaited(self) -> None:
+        async def test():
+            for proxy in (LocalProxy(SimpleNamespace), LocalProxy(ContextVar("unset"))):
+                self.assertIs(await self.job(lambda proxy=proxy: proxy), proxy)
+
+        self.check(test)
+
+    def test_running_process_leaves_the_lock_to_expire(self) -> None:
+        async def test():
+            process = await asyncio.create_subprocess_exec("cat", stdin=subprocess.PIPE)
+            with self.assertLogs("ticketing_client") as logs:
+                with self.assertRaisesRegex(TypeError, "Process is still running"):
+                    await self.job(lambda: process)
+                with self.assertRaisesRegex(TypeError, "Process is still running"):
+                    await self.locks.with_lock("not-async", lambda _: process, **LONG)
+                until(lambda: str(logs.output).count("to expire") == 2)
+            process.stdin.close()
+            await process.wait()
+            self.assertIs(await self.locks.with_lock("ended", lambda _: asyncio.sleep(0, process), **LONG), process)
+
+        self.check(test)
+        for key in ("k", "not-async"):
+            self.assert_held(self.other, key)
 
     def test_cancelled_task_in_the_result_is_an_error_and_does_not_cancel_the_caller(self) -> None:
         async def test():

@@ -119,6 +119,28 @@ def at_worker_exit(function: Callable[[], None]) -> None:
         _warn_once("multiprocessing.util.Finalize", "a worker's exit does not wait for its background releases")
 
 
+def _iterator_module(value: object) -> str:
+    if inspect.isgenerator(value):
+        return str(value.gi_frame.f_globals.get("__name__")) if value.gi_frame else ""
+    return str(type(value).__module__) if isinstance(value, Iterator) else ""
+
+
+def pool_iterators(lazy: object) -> list[object]:
+    """Returns the iterator behind the generator that `Pool.imap` returns if it has a `chunksize`."""
+    if not (inspect.isgenerator(lazy) and _iterator_module(lazy) == "multiprocessing.pool"):
+        return []
+    return [value for value in inspect.getgeneratorlocals(lazy).values() if isinstance(value, Iterator)]
+
+
+def has_pending_calls(iterator: Any) -> bool:
+    """Returns whether the result of `Pool.imap` lacks some of its items. Its public methods would consume them."""
+    try:
+        return bool(iterator._index != iterator._length)
+    except AttributeError:
+        _warn_once("the state of Pool.imap", "its result always counts as running")
+        return True
+
+
 # `concurrent.futures`.
 
 
@@ -149,11 +171,7 @@ def _find_job(code: CodeType) -> weakref.ref[Any] | None:
 
 def is_executor_iterator(value: object) -> bool:
     """Returns whether `value` is an iterator from `concurrent.futures`, such as the result of `Executor.map`."""
-    if inspect.isgenerator(value):
-        module = value.gi_frame.f_globals.get("__name__") if value.gi_frame else None
-    else:
-        module = type(value).__module__ if isinstance(value, Iterator) else None
-    return str(module).startswith("concurrent.futures.")
+    return _iterator_module(value).startswith("concurrent.futures.")
 
 
 def executor_futures(iterator: object) -> list[object] | None:
@@ -165,7 +183,7 @@ def executor_futures(iterator: object) -> list[object] | None:
     if "iterable" in variables:  # `ProcessPoolExecutor` flattens the results of its chunks
         return executor_futures(variables["iterable"])
     futures = variables.get("fs")  # a deque with `buffersize`
-    return list(futures) if isinstance(futures, (list, tuple, set)) else None
+    return list(futures) if isinstance(futures, (list, tuple, set, dict)) else None
 
 
 # The cancellation of tasks.

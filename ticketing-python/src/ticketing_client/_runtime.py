@@ -55,6 +55,11 @@ def original(module: ModuleType, name: str) -> Any:
     return get_original(module.__name__, name) if get_original and current else current
 
 
+def derives_from(kind: type, module: str, name: str) -> bool:
+    """Returns whether `kind` is a subclass of `module.name`, without importing the module."""
+    return getattr(sys.modules.get(module), name, None) in kind.__mro__
+
+
 def active_gevent() -> Any:
     """Returns the gevent package if it has patched this process."""
     if "gevent.monkey" not in sys.modules:
