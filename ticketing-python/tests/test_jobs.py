@@ -13,6 +13,8 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from datetime import timedelta
 
+import click
+import typer
 from relay import Relay
 from support import PATIENCE, PROGRAM, until
 from test_exit import LATE
@@ -149,6 +151,26 @@ class StoppedWork(JobTest):
             with self.assertLogs("ticketing_client"), self.assertRaises(SystemExit) as raised:
                 self.calls(number, raising(SystemExit(code)), at_most_once=at_most_once)[form]()
             self.assertEqual(raised.exception.code, expected)
+
+    def test_exit_of_click_or_typer_is_treated_like_sys_exit(self) -> None:
+        def in_click(code, call) -> None:
+            click.command()(lambda: call(lambda *_: click.get_current_context().exit(code)))([])
+
+        def in_typer(code, call) -> None:
+            app = typer.Typer()
+            app.command("job")(lambda: call(raising(typer.Exit(code))))
+            app([])
+
+        cases = itertools.product(((0, False, 82), (3, False, 3), (0, True, 0)), range(4), (in_click, in_typer))
+        for number, ((code, at_most_once, expected), form, main) in enumerate(cases, 1):
+
+            def call(work, number=number, at_most_once=at_most_once, form=form) -> None:
+                self.calls(number, work, at_most_once=at_most_once)[form]()
+
+            with self.assertLogs("ticketing_client") as logs, self.assertRaises(SystemExit) as raised:
+                main(code, call)
+            self.assertEqual(raised.exception.code, expected)
+            self.assertIn("ended with Exit instead of returning", logs.output[0])
 
     def test_exit_before_the_record_is_confirmed_gets_another_code(self) -> None:
         with (

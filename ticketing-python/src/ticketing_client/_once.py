@@ -32,7 +32,7 @@ from ._results import (
     Unavailable,
     Unrecorded,
 )
-from ._runtime import log, now
+from ._runtime import derives_from, log, now
 from ._scope import scoped_acquires
 from ._state import Blocker, Checkpoint
 from ._terms import Duration, Terms, check_grace, seconds, wrong_type
@@ -256,7 +256,7 @@ class Run:
         lost = hold.work_error()
         self._report(driver, hold, Result.FAILURE, STOPPED if lost or kind is asyncio.CancelledError else _name(kind))
         # An exit or a cancellation usually leaves no traceback. After a loss, the call raises or logs that instead.
-        if not issubclass(kind, Exception) and not lost:
+        if (not issubclass(kind, Exception) or _is_click_exit(kind)) and not lost:
             effect = "is used up" if self._job.at_most_once else "stays due, so the next call runs the work again"
             log.warning(
                 "job %r failed, because its work ended with %s instead of returning; number %d %s",
@@ -342,10 +342,17 @@ def _fail_exit(error: BaseException) -> None:
     An exit from a signal handler or another task stops the event loop, and `asyncio.run` cancels the job while it
     handles that exit. Raising a new exception would then abort the cleanup of the other tasks.
     """
-    cause = error.__context__ if isinstance(error, asyncio.CancelledError) else error
+    cause: Any = error.__context__ if isinstance(error, asyncio.CancelledError) else error
     if isinstance(cause, SystemExit) and (cause.code is None or cause.code == 0):
         cause.code = EXIT_UNRECORDED
         cause.args = (EXIT_UNRECORDED,)
+    elif _is_click_exit(type(cause)) and not cause.exit_code:
+        cause.exit_code = EXIT_UNRECORDED
+
+
+def _is_click_exit(kind: type) -> bool:
+    """Recognizes the exception that Click or Typer turns into `SystemExit` only after the job has ended."""
+    return derives_from(kind, "click.exceptions", "Exit") or derives_from(kind, "typer", "Exit")
 
 
 def _may_start(ticket: BaseTicket) -> bool:
