@@ -12,7 +12,7 @@ PERIOD = int(os.environ.get("REPORT_PERIOD", "3600"))
 client = Client.from_env()
 
 
-# An interval ignores daylight saving. In the local zone, two runs would sometimes get one number.
+# An interval ignores daylight saving. In a zone that has it, two runs would sometimes get one number.
 @client.once_per("report", PERIOD, zone="UTC", expect_next=2 * PERIOD)
 def report() -> None:
     print("writing the report", flush=True)

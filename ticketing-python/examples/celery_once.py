@@ -30,7 +30,7 @@ def write_report(ticket: Ticket, stop: threading.Event) -> None:
 @app.task(name="report")
 def report(queued_at: float) -> None:
     # After a backlog, the previous period may still be running. Without a wait, this one would be skipped.
-    # An interval ignores daylight saving. In the local zone, two runs would sometimes get one number.
+    # An interval ignores daylight saving. In a zone that has it, two runs would sometimes get one number.
     client.once_per("report", PERIOD, write_report, at=queued_at, zone="UTC", wait=600, expect_next=2 * PERIOD)
 
 

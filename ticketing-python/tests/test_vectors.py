@@ -13,7 +13,7 @@ from unittest import mock
 
 from support import PACKAGE
 
-from ticketing_client import Holder
+from ticketing_client import Holder, InvalidJob
 from ticketing_client._config import Config, Secret
 from ticketing_client._frames import (
     CHECKPOINTS,
@@ -148,8 +148,11 @@ class Vectors(unittest.TestCase):
         self.assertTrue(lines)
         for name, length, zone, clock, number, highest, text in lines:
             with self.subTest(name), mock.patch("ticketing_client._periods.time", return_value=int(clock) / 1000):
-                for given, local in ((zone, "Pacific/Chatham"), (None, zone)):
-                    with local_zone(local):
+                needs_zone = int(length) > 3600
+                if needs_zone:
+                    self.assertRaisesRegex(InvalidJob, "needs a time zone", Period.check, int(length), None)
+                for given in [zone] if needs_zone else [zone, None]:
+                    with local_zone("Pacific/Chatham"):
                         period = Period.check(int(length), given)
                         self.assertEqual((period.number(None), period.highest()), (int(number), int(highest)))
                         scheduled = datetime.fromisoformat(text.replace("Z", "+00:00"))

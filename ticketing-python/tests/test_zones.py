@@ -1,34 +1,40 @@
-"""A zone gives the same number as in the CLI, or an error. It never silently becomes UTC."""
+"""A number that depends on a zone needs an explicit one, and is then the same as in the CLI."""
 
 from __future__ import annotations
 
-import os
-import shutil
+import asyncio
 import subprocess
 import sys
-import time
 import zoneinfo
 from collections.abc import Iterator
 from contextlib import contextmanager
 from datetime import datetime, timedelta, timezone, tzinfo
-from pathlib import Path
 from unittest import mock
 
 import pytz
 from dateutil import tz
 from support import PROGRAM
-from test_once import DONE, WAIT, OnceTest, fail
+from test_once import DONE, RAN, WAIT, OnceTest, fail, token
 from test_vectors import local_zone
 
-from ticketing_client import InvalidJob
+from ticketing_client import AsyncClient, InvalidJob
 from ticketing_client._periods import Period
 
-SYSTEM = Path("/usr/share/zoneinfo")
 SUMMER = 1_751_400_000  # 2025-07-01 20:00 UTC
 PERIOD = 3601  # depends on the zone, and shows every difference of over an hour
+NAIVE = datetime(2025, 7, 1, 9, 30)
+ADVICE = "needs a time zone: pass zone, the same on every host. An existing job keeps its numbers only with the zone"
+# The checkpoints that 0.2.0 records without `zone`: the host's zone, the period, `at` and the number.
+RECORDED = (
+    ("UTC", 86400, SUMMER, 1_751_328_000),
+    ("Asia/Kolkata", 86400, SUMMER, 1_751_414_400),
+    ("Europe/Berlin", 7200, 1_761_438_600, 1_761_444_000),  # just before the clocks go back
+    ("America/New_York", 604_800, SUMMER, 1_751_241_600),
+    ("America/New_York", 60, NAIVE, 1_751_376_600),
+)
 
 
-def number(zone=None, at=SUMMER, period: int = PERIOD) -> int:
+def number(zone, at=SUMMER, period: int = PERIOD) -> int:
     return Period.check(period, zone).number(at)
 
 
@@ -36,98 +42,78 @@ def expected(hours: int) -> int:
     return (SUMMER + 1 + hours * 3600) // PERIOD * PERIOD
 
 
+@contextmanager
+def without_system_zones(has_package: bool) -> Iterator[None]:
+    hidden = [] if has_package else [name for name in ("tzdata", *sys.modules) if name.startswith("tzdata")]
+    zoneinfo.reset_tzpath([])
+    zoneinfo.ZoneInfo.clear_cache()
+    try:
+        with mock.patch.dict(sys.modules, dict.fromkeys(hidden)):
+            yield
+    finally:
+        zoneinfo.reset_tzpath()
+
+
 class Zones(OnceTest):
-    @contextmanager
-    def without_system_zones(self, variable: str, has_package: bool = False) -> Iterator[None]:
-        hidden = [] if has_package else [name for name in ("tzdata", *sys.modules) if name.startswith("tzdata")]
-        zoneinfo.reset_tzpath([])
-        zoneinfo.ZoneInfo.clear_cache()
-        try:
-            with (
-                mock.patch.dict(sys.modules, dict.fromkeys(hidden)),
-                mock.patch.dict(os.environ, TZDIR=str(self.files)),
-                local_zone("UTC0"),  # the C library keeps a file that it has loaded
-                local_zone(variable),
-            ):
-                yield
-        finally:
-            zoneinfo.reset_tzpath()
-            time.tzset()
+    def test_long_period_without_a_zone_is_refused_before_any_request(self) -> None:
+        address = self.dead_address()
+        async_client = AsyncClient(address)
+        self.addCleanup(lambda: asyncio.run(async_client.close()))
+        for client in (self.client(address), async_client):
+            with local_zone("UTC"):
+                self.assertRaisesRegex(InvalidJob, f"over an hour {ADVICE}", client.once_per, "k", PERIOD)
+                for at in (None, SUMMER, NAIVE.replace(tzinfo=timezone.utc)):
+                    self.assertRaisesRegex(InvalidJob, ADVICE, client.once_per, "k", PERIOD, fail, at=at)
 
-    def test_each_form_of_the_variable_agrees_with_the_cli(self) -> None:
-        copy = shutil.copy(SYSTEM / "Asia/Tokyo", self.files)
-        forms = {
-            9: ["Asia/Tokyo", ":Asia/Tokyo", f"{SYSTEM}/Asia/Tokyo", f":{copy}", copy, "/gone/zoneinfo/Asia/Tokyo"],
-            2: ["CET-1CEST,M3.5.0,M10.5.0/3", "CET-1CEST-2,J60/2:00,300", "<+02>-2", "EET-2", "Etc/GMT-2"],
-            0: ["", "UTC", "utc", ":UTC", "Etc/UTC", "UTC0", "GMT"],
-            -4: ["EST5EDT", "UTC+4"],
-        }
-        command = f"run -s {self.address} --secret-file {self.secret} --once-per {PERIOD}s --at {SUMMER} k -- true"
-        for hours, values in sorted(forms.items()):  # the numbers rise
-            for value in values:
-                with self.subTest(value), local_zone(value):
-                    subprocess.run([PROGRAM, *command.split()], check=True)
-                    result = self.jobs.once_per("k", PERIOD, fail, at=SUMMER, **WAIT)
-                    self.assertEqual((result.status, result.checkpoint.number), (DONE, result.number))
-                    self.assertEqual(result.number, expected(hours))
+    def test_naive_time_without_a_zone_is_refused_before_any_request(self) -> None:
+        async def main() -> None:
+            async with AsyncClient(address) as client:
+                await client.once_per("k", 60, fail, at=NAIVE)
 
-    def test_unusable_variable_is_an_error_only_where_the_number_depends_on_it(self) -> None:
-        (self.files / "cut").write_bytes((SYSTEM / "Asia/Tokyo").read_bytes()[:100])
-        for value in (
-            "Mars/Olympus",
-            "JST",
-            "BST",
-            "Asia",
-            "+09:00",
-            "Asia/Tokyo ",
-            "CET-1CEST",
-            str(self.files / "cut"),
-        ):
-            with self.subTest(value), local_zone(value):
-                self.assertRaisesRegex(InvalidJob, "local zone .* from TZ", self.jobs.once_per("k", 86400)(fail))
-                self.assertRaisesRegex(InvalidJob, "local zone", number, at=datetime(2025, 7, 1), period=60)
-                self.assertEqual((number(period=3600), number("Asia/Tokyo")), (SUMMER, expected(9)))
+        address = self.dead_address()
+        self.assertRaisesRegex(InvalidJob, f"naive .* {ADVICE}", self.client(address).once_per, "k", 60, fail, at=NAIVE)
+        self.assertRaisesRegex(InvalidJob, f"naive .* {ADVICE}", asyncio.run, main())
+
+    def test_local_zone_has_no_effect(self) -> None:
+        for value in ("Asia/Kolkata", "Mars/Olympus"):
+            with local_zone(value):
+                self.assertEqual(number(None, period=3600), SUMMER)
+                self.assertEqual(number("Asia/Tokyo"), expected(9))
+                self.assertEqual(number("UTC", NAIVE, 60), NAIVE.replace(tzinfo=timezone.utc).timestamp())
+
+    def test_zone_of_the_hosts_keeps_the_numbers_of_0_2_0(self) -> None:
+        self.jobs = self.client(self.serve("--state-dir", str(self.files / "upgraded")))
+        for zone, period, at, recorded in RECORDED:
+            key = f"{zone}/{period}"
+            later = at + (timedelta(seconds=2 * period) if at is NAIVE else 2 * period)
+            with self.subTest(key):
+                self.jobs.once(key, recorded, token, **WAIT)
+                result = self.jobs.once_per(key, period, fail, at=at, zone=zone, **WAIT)
+                self.assertEqual((result.status, result.number), (DONE, recorded))
+                self.assertIs(self.jobs.once_per(key, period, token, at=later, zone=zone, **WAIT).status, RAN)
+
+    def test_each_name_agrees_with_the_cli(self) -> None:
+        command = f"run -s {self.address} --secret-file {self.secret} --once-per {PERIOD}s --at {SUMMER}"
+        for zone, hours in (("America/New_York", -4), ("UTC", 0), ("Etc/GMT-2", 2), ("Asia/Tokyo", 9)):  # numbers rise
+            with self.subTest(zone):
+                subprocess.run([PROGRAM, *command.split(), "--zone", zone, "k", "--", "true"], check=True)
+                result = self.jobs.once_per("k", PERIOD, fail, at=SUMMER, zone=zone, **WAIT)
+                self.assertEqual((result.status, result.checkpoint.number), (DONE, result.number))
+                self.assertEqual(result.number, expected(hours))
 
     def test_abbreviation_that_is_no_iana_name_is_an_error(self) -> None:
-        for name in ("BST", "IST", "PST", "CEST"):
+        for name in ("BST", "IST", "PST", "CEST", ""):
             self.assertRaisesRegex(InvalidJob, f"unknown zone '{name}'", number, name)
         self.assertEqual(number("CET"), expected(2))
 
-    def test_without_tzdata_only_utc_and_rules_work(self) -> None:
-        with self.without_system_zones("Asia/Tokyo"):
-            for zone in (None, tz.tzlocal(), "Asia/Tokyo"):
-                self.assertRaisesRegex(InvalidJob, "'Asia/Tokyo'.*install tzdata", number, zone)
-            self.assertEqual({number(zone) for zone in ("UTC", "Etc/UTC", timezone.utc)}, {expected(0)})
-        for value, hours in (("UTC", 0), (":Etc/UTC", 0), ("", 0), ("JST-9", 9)):
-            with self.without_system_zones(value):
-                self.assertEqual(number(), expected(hours))
+    def test_without_tzdata_only_utc_works(self) -> None:
+        with without_system_zones(has_package=False):
+            self.assertRaisesRegex(InvalidJob, "'US/Eastern'.*install tzdata.*tzdata-legacy", number, "US/Eastern")
+            self.assertEqual({number(zone) for zone in ("UTC", "utc", "Etc/UTC", timezone.utc)}, {expected(0)})
 
     def test_tzdata_package_replaces_the_system_files(self) -> None:
-        with self.without_system_zones("Asia/Tokyo", has_package=True):
-            self.assertEqual(number(), expected(9))
-
-    def test_variable_applies_without_tzset(self) -> None:
-        for value in ("Asia/Tokyo", "JST-9"):
-            with local_zone("UTC0"), mock.patch.dict(os.environ, TZ=value):
-                self.assertEqual(number(), expected(9))
-
-    def test_naive_time_is_refused_if_the_process_uses_another_zone(self) -> None:
-        with local_zone("UTC0"), mock.patch.dict(os.environ, TZ="Asia/Tokyo"):
-            self.assertRaisesRegex(InvalidJob, "aware time", number, at=datetime(2025, 7, 1))
-
-    def test_system_zone_must_load(self) -> None:
-        link = self.files / "localtime"
-        with self.without_system_zones("UTC0"), mock.patch("ticketing_client._zones.LOCALTIME", link):
-            del os.environ["TZ"]
-            self.assertEqual(number(), expected(0))
-            for target, hours in ((SYSTEM / "Asia/Tokyo", 9), ("/gone/zoneinfo/Etc/UTC", 0)):
-                link.symlink_to(target)
-                self.assertEqual(number(), expected(hours))
-                link.unlink()
-            for target in ("/gone/zoneinfo/Asia/Tokyo", self.secret):
-                link.symlink_to(target)
-                self.assertRaisesRegex(InvalidJob, "local zone .* from .*localtime", number)
-                link.unlink()
+        with without_system_zones(has_package=True):
+            self.assertEqual(number("Asia/Tokyo"), expected(9))
 
     def test_each_library_gives_the_same_number(self) -> None:
         name = "Europe/Berlin"
@@ -136,7 +122,7 @@ class Zones(OnceTest):
         repeated = datetime(2025, 10, 26, 2, 30)
         times = (datetime(2025, 1, 2), datetime(2025, 3, 30, 2, 30), repeated, repeated.replace(fold=1))
         with local_zone(name):
-            for zone in (None, name, reference, pytz.timezone(name), tz.gettz(name), tz.tzlocal()):
+            for zone in (name, reference, pytz.timezone(name), tz.gettz(name), tz.tzlocal()):
                 self.assertEqual(number(zone), expected(2), zone)
                 for at in times:
                     aware = at.replace(tzinfo=reference)

@@ -144,11 +144,12 @@ class Client(BaseClient):
                 Weeks start on Monday.
             at: The scheduled time, for a call that may be late enough to reach the next period. It is a `datetime`,
                 which is in `zone` if naive, or seconds since the Unix epoch.
-            zone: The scheduler's time zone, as an IANA name or a `tzinfo`. The default is the local zone.
+            zone: An IANA name or a `tzinfo`, the same on every host: the scheduler's zone for a cron trigger, and UTC
+                for an interval. A period of over an hour requires it, and so does a naive `at`.
 
         Raises:
             ClockAhead: The checkpoint is in the future: a clock or zone is wrong, or the numbering has changed.
-            InvalidJob: The number depends on a zone that cannot be loaded.
+            InvalidJob: The number depends on a zone that is missing or cannot be loaded.
         """
         job = Job(key, Period.check(period, zone), **options)
         return Once(self, job, at) if work is NO_WORK else self._run_once(job, work, at)

@@ -9,7 +9,7 @@ from typing import NamedTuple
 from ._frames import MAX_NUMBER
 from ._results import InvalidJob
 from ._terms import Duration, seconds, wrong_type
-from ._zones import instant_of, local_zone, named_zone, offset
+from ._zones import instant_of, missing_zone, named_zone, offset
 
 MICROS = 1_000_000
 HOUR = 3600
@@ -25,7 +25,7 @@ def time() -> float:
 
 class Period(NamedTuple):
     length: int  # in seconds
-    zone: tzinfo | None  # `None` for the local zone
+    zone: tzinfo | None  # required for a period of over an hour
 
     @classmethod
     def check(cls, period: Duration, zone: str | tzinfo | None) -> Period:
@@ -34,10 +34,10 @@ class Period(NamedTuple):
             raise InvalidJob(f"period is {length!r} s; it must be a whole number of seconds, and at least 1")
         if isinstance(zone, str):
             zone = named_zone(zone)
-        elif type(zone).__name__ == "tzlocal":  # from dateutil, which trusts the C library
-            zone = None
         elif not (zone is None or isinstance(zone, tzinfo)):
             raise wrong_type("zone", "a str or a tzinfo", zone)
+        if zone is None and length > HOUR:
+            raise missing_zone("a period of over an hour")
         return cls(int(length), zone)
 
     def number(self, at: datetime | float | None) -> int:
@@ -70,16 +70,9 @@ class Period(NamedTuple):
             if at.tzname() == "LMT":
                 raise InvalidJob(f"at is {at}, in local mean time; with pytz, use zone.localize() instead of tzinfo=")
             return at.timestamp()
-        zone = self._zone()
-        instant = instant_of(at, zone)
-        if self.zone is None and offset(zone, instant) != offset(None, instant):
-            # `datetime.now()` would then give a time in the other zone.
-            raise InvalidJob(f"at is {at}, but this process does not use the configured local zone; pass an aware time")
-        return instant
-
-    def _zone(self) -> tzinfo | None:
-        """Finds the local zone at each use, because a program may set `TZ` after it has created a decorator."""
-        return local_zone() if self.zone is None else self.zone
+        if self.zone is None:
+            raise missing_zone("a naive datetime as at")
+        return instant_of(at, self.zone)
 
     def _wall_clock(self, instant: int) -> int:
-        return instant if self.length <= HOUR else instant + offset(self._zone(), instant)
+        return instant if self.zone is None or self.length <= HOUR else instant + offset(self.zone, instant)
