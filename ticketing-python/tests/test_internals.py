@@ -133,11 +133,20 @@ with client.acquire("other", **TERMS):
 
 
 class ExecutorMap(test_lazy.LazyTest):
-    def test_unknown_variables_leave_the_lock_to_expire_after_a_failure(self) -> None:
+    def check_map_with_unknown_calls(self, start_map) -> None:
+        may_end = threading.Event()
+        self.addCleanup(may_end.set)
+        with self.assertLogs("ticketing_client") as logs:
+            with self.assertRaisesRegex(TypeError, "cannot wait for the calls"):
+                self.jobs.with_lock("k", lambda *_: start_map(may_end.wait, [PATIENCE]), **test_lazy.LONG)
+            until(lambda: "to expire" in str(logs.output))
+        self.assert_held(self.other, "k")
+
+    def test_unknown_variables_leave_the_lock_to_expire(self) -> None:
         with mock.patch("inspect.getgeneratorlocals", return_value={}):
             self.check_map_with_unknown_calls(self.threads.map)
 
-    def test_iterator_that_is_no_generator_is_still_evaluated(self) -> None:
+    def test_iterator_that_is_no_generator_leaves_the_lock_to_expire(self) -> None:
         class Results:
             __module__ = "concurrent.futures._base"
 
