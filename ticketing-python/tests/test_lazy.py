@@ -7,20 +7,23 @@ import itertools
 import multiprocessing
 import sqlite3
 import subprocess
-import sys
 import threading
 import time
-import unittest
-from concurrent.futures import CancelledError, Future, ProcessPoolExecutor, ThreadPoolExecutor
+from concurrent.futures import CancelledError, Future, ProcessPoolExecutor, ThreadPoolExecutor, as_completed
 from contextlib import closing
+from contextvars import ContextVar
+from datetime import date
+from decimal import Decimal
 from functools import partial
+from multiprocessing.pool import ThreadPool
 from types import SimpleNamespace
 from unittest import mock
 
 from support import PATIENCE, until
 from test_once import RAN, WAIT, OnceTest, fail
+from werkzeug.local import LocalProxy
 
-from ticketing_client import AsyncClient, LockLost
+from ticketing_client import AsyncClient
 
 WRAP = "wrap it in an object"
 LONG = {**WAIT, "lease": 250}
@@ -34,7 +37,7 @@ async def async_generator():
     yield
 
 
-LAZY = (async_generator, lambda: asyncio.sleep(0), lambda: [asyncio.sleep(0)])
+LAZY = (generator, async_generator, lambda: asyncio.sleep(0), lambda: [asyncio.sleep(0)])
 
 
 class Deferred:
@@ -66,7 +69,7 @@ class LazyTest(OnceTest):
         fail()
 
     def collections(self):
-        """Returns functions that each start `locked_step` inside a collection or an iterator."""
+        """Returns functions that each start `locked_step` inside a collection."""
 
         def start():
             return self.threads.submit(self.noted_step)
@@ -75,22 +78,15 @@ class LazyTest(OnceTest):
             lambda: [1, start()],
             lambda: ([start()],),
             lambda: {start()},
-            lambda: (start() for _ in "a"),
             lambda: self.threads.submit(lambda: [start()]),
             lambda: self.threads.map(self.noted_step, "a"),
         )
 
     def failing_collections(self):
         """Like `collections`, but something else fails first."""
-
-        def rows():
-            yield self.threads.submit(self.noted_step)
-            fail()
-
         return (
             lambda: [self.threads.submit(fail), self.threads.submit(self.noted_step)],
             lambda: self.threads.map(lambda step: step(), [fail, self.noted_step]),
-            rows,
         )
 
     def noted_step(self, *_) -> None:
@@ -99,105 +95,6 @@ class LazyTest(OnceTest):
     def assert_one_step(self) -> None:
         self.assertEqual(self.steps, [7])
         self.steps.clear()
-
-    def check_map_with_unknown_calls(self, start_map) -> None:
-        """Both clients release after the whole result of `start_map`, and not after a failure in the middle of it."""
-
-        async def run_async(work):
-            async with AsyncClient(self.address, secret_file=self.secret) as locks:
-                return await locks.once("k", next(self.numbers), lambda _: asyncio.sleep(0, work()), **LONG)
-
-        def fail_after_the_start() -> None:
-            has_started.wait(PATIENCE)
-            fail()
-
-        def keep_running() -> None:
-            has_started.set()
-            may_end.wait(PATIENCE)
-
-        has_started = threading.Event()
-        may_end = threading.Event()
-        self.addCleanup(may_end.set)
-        for run in (
-            lambda work: self.jobs.once("k", next(self.numbers), lambda *_: work(), **LONG),
-            lambda work: asyncio.run(run_async(work)),
-        ):
-            self.assertEqual(list(run(lambda: start_map(self.locked_step, "abc")).value), [7, 7, 7])
-            self.assertFalse(self.other.holders("k"))
-            has_started.clear()
-            with self.assertLogs("ticketing_client") as logs:
-                with self.assertRaises(ZeroDivisionError):
-                    run(lambda: start_map(lambda step: step(), [fail_after_the_start, keep_running]))
-                self.assert_held(self.other, "k")
-                until(lambda logs=logs: "to expire" in str(logs.output))
-            self.assertIn("Executor.map", str(logs.output))
-            self.assert_held(self.other, "k")
-            self.other.release("k", self.other.holders("k").holders[0].token)
-
-
-@unittest.skipIf(sys.version_info < (3, 14), "needs the `buffersize` of `Executor.map`")
-class BufferedMap(LazyTest):
-    def check_waits(self, start_map, error) -> None:
-        """Both clients raise `error` only after the call of `noted_step` has ended, and then release."""
-
-        async def run_async():
-            async with AsyncClient(self.address, secret_file=self.secret) as locks:
-                await locks.once("k", 1, lambda _: asyncio.sleep(0, start_map()), **LONG)
-
-        for run in (lambda: self.jobs.once("k", 1, lambda *_: start_map(), **LONG), lambda: asyncio.run(run_async())):
-            self.assertRaises(error, run)
-            self.assert_one_step()
-            self.assertFalse(self.other.holders("k"))
-        self.assertIs(self.next_status(), RAN)
-
-    def test_every_call_runs_under_the_lock(self) -> None:
-        result = self.jobs.once("k", 1, lambda *_: self.threads.map(self.locked_step, "abc", buffersize=1), **LONG)
-        self.assertEqual(list(result.value), [7, 7, 7])
-        self.assertFalse(self.other.holders("k"))
-
-    def test_failure_waits_for_a_call_that_was_submitted_during_the_evaluation(self) -> None:
-        both = threading.Barrier(2, timeout=PATIENCE)
-
-        def call(step):
-            if step is not int:
-                both.wait()
-            return step()
-
-        steps = [int, int, int, fail, self.noted_step]
-        self.check_waits(lambda: self.threads.map(call, steps, buffersize=2), ZeroDivisionError)
-
-    def test_timeout_waits_for_the_call_that_timed_out(self) -> None:
-        has_started = threading.Event()
-
-        def call(_) -> None:
-            has_started.set()
-            self.noted_step()
-
-        def start_map():
-            has_started.clear()
-            results = self.threads.map(call, "a", timeout=0, buffersize=1)
-            has_started.wait(PATIENCE)
-            return results
-
-        # Without the patch, a slow machine could let the call end before the map's first step.
-        with mock.patch("concurrent.futures._base._result_or_cancel", side_effect=TimeoutError):
-            self.check_waits(start_map, TimeoutError)
-
-    def test_failure_waits_for_the_other_calls_of_a_process_pool(self) -> None:
-        done = self.files / "done"
-        commands = [
-            ["sh", "-c", 'until [ -e "$0.started" ]; do sleep 0.01; done; false', done],
-            ["sh", "-c", 'touch "$0.started"; sleep 0.5; touch "$0"', done],
-        ]
-        with ProcessPoolExecutor(2, multiprocessing.get_context("spawn")) as processes:
-            with self.assertRaises(subprocess.CalledProcessError):
-                self.jobs.once("k", 1, lambda *_: processes.map(subprocess.check_call, commands, buffersize=1), **LONG)
-            self.assertTrue(done.exists())
-        self.assertFalse(self.other.holders("k"))
-
-    def test_unknown_buffer_leaves_the_lock_to_expire_after_a_failure(self) -> None:
-        with mock.patch("inspect.getgeneratorlocals", return_value={}):
-            self.check_map_with_unknown_calls(partial(self.threads.map, buffersize=2))
 
 
 class Blocking(LazyTest):
@@ -212,7 +109,7 @@ class Blocking(LazyTest):
 
     def test_unknown_calls_of_a_map_leave_the_lock_to_expire(self) -> None:
         with mock.patch("inspect.getgeneratorlocals", return_value={}), self.assertLogs("ticketing_client") as logs:
-            self.job(lambda: [self.threads.map(int, "1")])
+            self.assertRaisesRegex(TypeError, "return a list", self.job, lambda: self.threads.map(int, "1"))
             until(lambda: "to expire" in str(logs.output))
         self.assert_held(self.other, "k")
 
@@ -327,37 +224,82 @@ class Blocking(LazyTest):
         self.assertRaisesRegex(RuntimeError, "closed", call.result, PATIENCE)
         until(lambda: not self.other.holders("k"))
 
-    def test_lazy_iterator_runs_under_the_lock(self) -> None:
+    def test_lazy_iterator_is_refused_and_never_runs(self) -> None:
         for make in (
-            lambda: (self.locked_step() for _ in "a"),
-            lambda: map(self.locked_step, "a"),
-            lambda: itertools.starmap(self.locked_step, [()]),
-            lambda: itertools.chain(map(self.locked_step, "a")),
+            lambda: (fail() for _ in "a"),
+            lambda: map(fail, "a"),
+            lambda: filter(fail, "a"),
+            lambda: zip(iter(fail, None)),
+            lambda: enumerate(iter(fail, None)),
+            lambda: itertools.groupby("ab", fail),
         ):
-            self.assertEqual(list(self.job(make)), [7])
-        self.assertEqual(list(self.job(lambda: enumerate(map(self.locked_step, "a")))), [(0, 7)])
-        groups = self.job(lambda: itertools.groupby("ab", self.locked_step))
-        self.assertEqual([(key, list(group)) for key, group in groups], [(7, ["a", "b"])])
-        with mock.patch("ticketing_client._lazy.MAX_ITEMS", 10), self.assertRaisesRegex(TypeError, WRAP):
-            self.job(itertools.count)
+            self.assertRaisesRegex(TypeError, "lazy.*return a list", self.job, make)
+        self.assertIs(self.next_status(), RAN)
 
-    def test_generator_is_not_resumed_after_a_loss(self) -> None:
-        def rows(ticket, stop):
-            self.other.release("k", ticket.token)
-            stop.wait(PATIENCE)
-            yield
-            resumed.append(True)
-
-        resumed = []
-        with self.assertRaises(LockLost):
-            self.jobs.once("k", 1, lambda *arguments: rows(*arguments), **WAIT, lease=2)
-        self.assertEqual(resumed, [])
+    def test_map_of_an_executor_keeps_its_results(self) -> None:
+        with ProcessPoolExecutor(2, multiprocessing.get_context("spawn")) as processes:
+            for executor in (self.threads, processes):
+                results = self.job(partial(executor.map, int, "123", chunksize=2))
+                self.assertEqual(list(results), [1, 2, 3])
 
     def test_ordinary_iterator_is_returned_untouched(self) -> None:
         with closing(sqlite3.connect(":memory:")) as database:
             cursor = database.execute("select 1")
             self.assertIs(self.job(lambda: cursor), cursor)
             self.assertEqual(list(cursor), [(1,)])
+
+    def test_flask_proxy_is_returned_with_or_without_a_target(self) -> None:
+        for proxy in (LocalProxy(SimpleNamespace), LocalProxy(dict), LocalProxy(ContextVar("unset"))):
+            self.assertIs(self.job(lambda proxy=proxy: proxy), proxy)
+
+    def test_each_proxy_is_treated_as_its_target(self) -> None:
+        proxies = [LocalProxy(SimpleNamespace), LocalProxy(ContextVar("unset")), LocalProxy(partial(Deferred, fail))]
+        self.assertRaisesRegex(TypeError, "awaitable", self.job, lambda: proxies)
+
+    def test_each_ordinary_class_is_examined_once(self) -> None:
+        rows = [(number, date.fromordinal(number), Decimal(number)) for number in range(1, 1000)]
+        with mock.patch("ticketing_client._lazy._may_be_unfinished", return_value=False) as examine:
+            self.assertIs(self.job(lambda: rows), rows)
+        self.assertEqual(examine.call_args_list, [mock.call(date), mock.call(Decimal)])
+
+    def test_handle_that_stands_for_no_leftover_work_is_returned(self) -> None:
+        closed = multiprocessing.Process()
+        closed.close()
+        with ThreadPool(1) as pool:
+            finished = pool.imap(int, "12")
+            pool.close()
+            pool.join()
+        values = [threading.current_thread(), multiprocessing.current_process(), closed, finished]
+        self.assertIs(self.job(lambda: values), values)
+        self.assertEqual(list(finished), [1, 2])
+
+    def test_running_pool_iterator_with_chunks_leaves_the_lock_to_expire(self) -> None:
+        may_end = threading.Event()
+        with ThreadPool(1) as pool, self.assertLogs("ticketing_client") as logs:
+            self.assertRaises(TypeError, self.job, lambda: pool.imap(may_end.wait, [PATIENCE] * 2, chunksize=2))
+            until(lambda: "to expire" in str(logs.output))
+            may_end.set()
+        self.assert_held(self.other, "k")
+
+    def test_futures_of_as_completed_are_waited_for(self) -> None:
+        with ThreadPoolExecutor(1) as threads:
+            for collect in (list, dict.fromkeys):
+                futures = collect([threads.submit(time.sleep, 0.1)])
+                completed = self.job(partial(as_completed, futures))
+                self.assertTrue(all(future.done() for future in futures))
+                self.assertEqual(list(completed), list(futures))
+
+    def test_interrupted_wait_does_not_release_the_lock_of_a_running_thread(self) -> None:
+        future = Future()
+        thread = threading.Timer(PATIENCE, fail)
+        thread.start()
+        self.addCleanup(thread.cancel)
+        with mock.patch("ticketing_client._lazy.wait", side_effect=KeyboardInterrupt):
+            self.assertRaises(KeyboardInterrupt, self.job, lambda: [future, thread])
+        with self.assertLogs("ticketing_client") as logs:
+            future.set_result(None)
+            until(lambda: "to expire" in str(logs.output))
+        self.assert_held(self.other, "k")
 
     def test_collection_that_contains_itself_is_returned(self) -> None:
         cycle = []
@@ -455,19 +397,29 @@ class Async(LazyTest):
         self.check(test)
         self.assertIs(self.next_status(), RAN)
 
-    def test_iterator_over_loaded_data_is_returned(self) -> None:
+    def test_flask_proxy_is_not_awaited(self) -> None:
         async def test():
-            for make in (lambda: iter("ab"), lambda: (letter for letter in "ab")):
-                self.assertEqual(list(await self.job(make)), ["a", "b"])
+            for proxy in (LocalProxy(SimpleNamespace), LocalProxy(ContextVar("unset"))):
+                self.assertIs(await self.job(lambda proxy=proxy: proxy), proxy)
 
         self.check(test)
 
-    def test_lazy_iterator_runs_under_the_lock(self) -> None:
+    def test_running_process_leaves_the_lock_to_expire(self) -> None:
         async def test():
-            for make in (lambda: (self.locked_step() for _ in "a"), lambda: itertools.starmap(self.locked_step, [()])):
-                self.assertEqual(list(await self.job(make)), [7])
+            process = await asyncio.create_subprocess_exec("cat", stdin=subprocess.PIPE)
+            with self.assertLogs("ticketing_client") as logs:
+                with self.assertRaisesRegex(TypeError, "Process is still running"):
+                    await self.job(lambda: process)
+                with self.assertRaisesRegex(TypeError, "Process is still running"):
+                    await self.locks.with_lock("not-async", lambda _: process, **LONG)
+                until(lambda: str(logs.output).count("to expire") == 2)
+            process.stdin.close()
+            await process.wait()
+            self.assertIs(await self.locks.with_lock("ended", lambda _: asyncio.sleep(0, process), **LONG), process)
 
         self.check(test)
+        for key in ("k", "not-async"):
+            self.assert_held(self.other, key)
 
     def test_cancelled_task_in_the_result_is_an_error_and_does_not_cancel_the_caller(self) -> None:
         async def test():

@@ -57,6 +57,12 @@ def _has_finished(owner: Any) -> bool:
     return task is None or task.done()
 
 
+def _is_stranded(owner: Any) -> bool:
+    """Returns whether a task can never resume, because its event loop was closed first."""
+    task = owner() if owner else None
+    return task is not None and not task.done() and task.get_loop().is_closed()
+
+
 def _promise(raises: bool = True, driver: Driver | None = None) -> tuple[asyncio.Future[Any], Tell[Any]]:
     """Returns a future and a thread-safe function that completes it.
 
@@ -253,7 +259,7 @@ class AsyncClient(BaseClient):
         response_grace: Duration = 1,
         unless_full: bool = False,
         label: str | None = None,
-        auto_renew: bool = False,
+        auto_renew: bool | None = None,
         max_hold: Duration | None = None,
         renewable: bool = False,
         limit: int | None = None,
@@ -288,7 +294,7 @@ class AsyncClient(BaseClient):
         response_grace: Duration = 1,
         unless_full: bool = False,
         label: str | None = None,
-        auto_renew: bool = False,
+        auto_renew: bool | None = None,
         max_hold: Duration | None = None,
         renewable: bool = False,
         limit: int | None = None,
@@ -368,8 +374,8 @@ class AsyncClient(BaseClient):
     watch.__doc__ = Client.watch.__doc__
 
     async def close(self) -> None:
-        """Releases the calling task's tickets, stops `with_lock` calls, waits up to 5 s for releases, and closes."""
-        await _ask(self._engine.driver, self._close(_current_owner()))
+        """Stops `with_lock` calls, waits up to 5 s for releases, and closes. Unreleased tickets are left to expire."""
+        await _ask(self._engine.driver, self._close(_current_owner(), releases=False))
 
     async def __aenter__(self) -> AsyncClient:
         return self
@@ -379,13 +385,13 @@ class AsyncClient(BaseClient):
             self._engine.driver.order(Broker.close)  # a finalizer cannot await
         else:
             self._adopt(_has_finished, _current_owner())
-            await self.close()
+            await _ask(self._engine.driver, self._close(_current_owner(), releases=True))
 
 
 class AsyncTicket(BaseTicket):
     """A held lock.
 
-    As a context manager, it releases the lock on exit and raises `LockLost` if the hold had already ended.
+    As a context manager, it renews the lock, releases it on exit, and raises `LockLost` if the hold had already ended.
     A garbage-collected ticket stops renewing and expires, with an `UnreleasedTicketWarning`.
     """
 
@@ -476,7 +482,9 @@ class AsyncTicket(BaseTicket):
             self.drop()
 
     async def __aenter__(self) -> AsyncTicket:
-        self._enter(_current_owner())
+        owner = _current_owner()
+        self._enter(owner)
+        self._hold.is_abandoned = functools.partial(_is_stranded, owner)
         return self
 
     async def __aexit__(

@@ -64,9 +64,9 @@ class Client(BaseClient):
         """Holds a lock with automatic renewal while `work(ticket, stop)` runs in this thread, and returns its result.
 
         `stop` is set when the lock is lost, the grace begins or the client starts to close. It is also set when `work`
-        ends, before the release, for any threads that `work` has left behind. If `work` returns futures or a lazy
-        iterator, the call completes them under the lock. The other options are those of `acquire`, except that a `wait`
-        below 5 s tries once, and then queues for the remainder.
+        ends, before the release, for any threads that `work` has left behind. If `work` returns futures, the call waits
+        for them under the lock. The other options are those of `acquire`, except that a `wait` below 5 s tries once,
+        and then queues for the remainder.
 
         Args:
             grace: How long before the ticket's validity ends to set `stop`, if no renewal is confirmed. It is at most
@@ -76,6 +76,7 @@ class Client(BaseClient):
             AcquireError: The lock was not acquired, and `work` did not run.
             LockLost: The hold ended, or the grace began, before `work` ended. Its `__cause__` is the exception of
                 `work`, if any.
+            TypeError: `work` returned something that would run without the lock, such as a generator.
         """
         check_eager("work", work)
         acquires = scoped_acquires(key, min_work_budget, wait, lease, label, max_hold, limit, shared, grace)
@@ -143,11 +144,12 @@ class Client(BaseClient):
                 Weeks start on Monday.
             at: The scheduled time, for a call that may be late enough to reach the next period. It is a `datetime`,
                 which is in `zone` if naive, or seconds since the Unix epoch.
-            zone: The scheduler's time zone, as an IANA name or a `tzinfo`. The default is the local zone.
+            zone: An IANA name or a `tzinfo`, the same on every host: the scheduler's zone for a cron trigger, and UTC
+                for an interval. A period of over an hour requires it, and so does a naive `at`.
 
         Raises:
             ClockAhead: The checkpoint is in the future: a clock or zone is wrong, or the numbering has changed.
-            InvalidJob: The number depends on a zone that cannot be loaded.
+            InvalidJob: The number depends on a zone that is missing or cannot be loaded.
         """
         job = Job(key, Period.check(period, zone), **options)
         return Once(self, job, at) if work is NO_WORK else self._run_once(job, work, at)
@@ -187,7 +189,7 @@ class Client(BaseClient):
         response_grace: Duration = 1,
         unless_full: bool = False,
         label: str | None = None,
-        auto_renew: bool = False,
+        auto_renew: bool | None = None,
         max_hold: Duration | None = None,
         renewable: bool = False,
         limit: int | None = None,
@@ -200,7 +202,7 @@ class Client(BaseClient):
                 acquires all of them or none.
             min_work_budget: The minimum lease that must remain when the ticket is returned. It should cover the
                 work, expected pauses and the commit.
-            wait: The time limit for the whole acquire, up to 255, or 65,535 with `auto_renew`. 0 makes a single
+            wait: The time limit for the whole acquire, up to 255, or 65,535 with `auto_renew=True`. 0 makes a single
                 attempt without queueing.
             lease: How long the lock is held unless released or renewed, 1 to 250. On the base protocol, time spent
                 waiting counts against the ticket's validity, so choose `lease > wait + min_work_budget` there.
@@ -208,7 +210,8 @@ class Client(BaseClient):
                 ordinary timeout raise `Timeout` instead of `Indeterminate`.
             unless_full: Raise `ClientCapacity` instead of waiting if `max_in_flight` is reached.
             label: Up to 128 bytes that identify the holder to operators.
-            auto_renew: Renew the lease in the background until the ticket is released or lost.
+            auto_renew: Whether to renew the lease in the background until the ticket is released or lost. By default,
+                the ticket renews while it is inside a `with` block, if the server can renew.
             max_hold: The limit on the total hold time, including renewals.
             renewable: Raise `Unsupported` instead of acquiring a lock that `renew` could not extend.
             limit: The maximum number of holders of the key while this one holds it, 1 to 65,535. The default is 1,
@@ -245,7 +248,7 @@ class Client(BaseClient):
         response_grace: Duration = 1,
         unless_full: bool = False,
         label: str | None = None,
-        auto_renew: bool = False,
+        auto_renew: bool | None = None,
         max_hold: Duration | None = None,
         renewable: bool = False,
         limit: int | None = None,
@@ -333,21 +336,21 @@ class Client(BaseClient):
         return Watch(self, key, on_stale)
 
     def close(self) -> None:
-        """Releases the calling thread's tickets, stops `with_lock` calls, waits up to 5 s for releases, and closes."""
-        self._engine.driver.wait(self._close(_current_owner()), None)
+        """Stops `with_lock` calls, waits up to 5 s for releases, and closes. Unreleased tickets are left to expire."""
+        self._engine.driver.wait(self._close(_current_owner(), releases=False), None)
 
     def __enter__(self) -> Client:
         return self
 
     def __exit__(self, *_: object) -> None:
         self._adopt(_has_finished, _current_owner())
-        self.close()
+        self._engine.driver.wait(self._close(_current_owner(), releases=True), None)
 
 
 class Ticket(BaseTicket):
     """A held lock.
 
-    As a context manager, it releases the lock on exit and raises `LockLost` if the hold had already ended.
+    As a context manager, it renews the lock, releases it on exit, and raises `LockLost` if the hold had already ended.
     A garbage-collected ticket stops renewing and expires, with an `UnreleasedTicketWarning`.
     """
 

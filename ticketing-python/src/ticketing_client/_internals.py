@@ -14,9 +14,7 @@ import sys
 import threading
 import traceback
 import weakref
-from collections import deque
 from collections.abc import Iterator
-from concurrent.futures import Future
 from types import CodeType, FrameType
 from typing import Any, Callable
 
@@ -121,6 +119,28 @@ def at_worker_exit(function: Callable[[], None]) -> None:
         _warn_once("multiprocessing.util.Finalize", "a worker's exit does not wait for its background releases")
 
 
+def _iterator_module(value: object) -> str:
+    if inspect.isgenerator(value):
+        return str(value.gi_frame.f_globals.get("__name__")) if value.gi_frame else ""
+    return str(type(value).__module__) if isinstance(value, Iterator) else ""
+
+
+def pool_iterators(lazy: object) -> list[object]:
+    """Returns the iterator behind the generator that `Pool.imap` returns if it has a `chunksize`."""
+    if not (inspect.isgenerator(lazy) and _iterator_module(lazy) == "multiprocessing.pool"):
+        return []
+    return [value for value in inspect.getgeneratorlocals(lazy).values() if isinstance(value, Iterator)]
+
+
+def has_pending_calls(iterator: Any) -> bool:
+    """Returns whether the result of `Pool.imap` lacks some of its items. Its public methods would consume them."""
+    try:
+        return bool(iterator._index != iterator._length)
+    except AttributeError:
+        _warn_once("the state of Pool.imap", "its result always counts as running")
+        return True
+
+
 # `concurrent.futures`.
 
 
@@ -151,11 +171,7 @@ def _find_job(code: CodeType) -> weakref.ref[Any] | None:
 
 def is_executor_iterator(value: object) -> bool:
     """Returns whether `value` is an iterator from `concurrent.futures`, such as the result of `Executor.map`."""
-    if inspect.isgenerator(value):
-        module = value.gi_frame.f_globals.get("__name__") if value.gi_frame else None
-    else:
-        module = type(value).__module__ if isinstance(value, Iterator) else None
-    return str(module).startswith("concurrent.futures.")
+    return _iterator_module(value).startswith("concurrent.futures.")
 
 
 def executor_futures(iterator: object) -> list[object] | None:
@@ -163,21 +179,11 @@ def executor_futures(iterator: object) -> list[object] | None:
 
     After a failure, the iterator abandons the calls that are running.
     """
-    futures = _submitted(iterator)
-    return list(futures) if isinstance(futures, (list, tuple, set)) else None
-
-
-def executor_buffer(iterator: object) -> deque[Future[Any]] | None:
-    """Returns the queue that `Executor.map` refills at each step, if it has a `buffersize` and that queue is known."""
-    futures = _submitted(iterator) if is_executor_iterator(iterator) else None
-    return futures if isinstance(futures, deque) else None
-
-
-def _submitted(iterator: object) -> object:
     variables = inspect.getgeneratorlocals(iterator) if inspect.isgenerator(iterator) else {}
     if "iterable" in variables:  # `ProcessPoolExecutor` flattens the results of its chunks
-        return _submitted(variables["iterable"])
-    return variables.get("fs")
+        return executor_futures(variables["iterable"])
+    futures = variables.get("fs")  # a deque with `buffersize`
+    return list(futures) if isinstance(futures, (list, tuple, set, dict)) else None
 
 
 # The cancellation of tasks.
