@@ -55,12 +55,10 @@ pub(crate) fn init(args: &InitArgs) -> Result<(), Failure> {
     let secrets: Vec<File> = secrets.collect::<Result<_, Failure>>()?;
     let ca_cert = File::public(CA_CERT, authority.certificate());
 
-    let ca = [ca_cert.clone(), File::secret(CA_KEY, authority.key()), inventory_file(&inventory)];
+    let ca = [ca_cert, File::secret(CA_KEY, authority.key()), inventory_file(&inventory)];
     let mut directories = vec![(CA_DIR.to_owned(), [&ca[..], &secrets].concat())];
     directories.extend(initial_nodes(&inventory, &authority, &secrets)?);
-    let for_clients = secrets.iter().filter(|file| [CLIENT_SECRET, ADMIN_TOKEN].contains(&file.name));
-    let client = for_clients.cloned().chain([ca_cert]).chain(client_files(&inventory)).collect();
-    directories.push((CLIENT_DIR.to_owned(), client));
+    directories.push(client_directory(&inventory, &authority, &secrets));
     files::create(&args.out, &directories)?;
 
     if inventory.nodes.len() < 3 {
@@ -87,9 +85,14 @@ pub(crate) fn issue(args: &IssueArgs) -> Result<(), Failure> {
     if let Some(name) = &args.new_cluster {
         inventory.start_over(name)?;
         inventory.days = days;
-        files::create(&args.dir, &initial_nodes(&inventory, &authority, &secrets)?)?;
-        files::replace(&ca, &inventory_file(&inventory))?;
         let is_current = client_files(&inventory).iter().all(|file| files::is_current(&client, file));
+        let mut directories = initial_nodes(&inventory, &authority, &secrets)?;
+        if !client.exists() {
+            // A backup has only the `ca` directory.
+            directories.push(client_directory(&inventory, &authority, &secrets));
+        }
+        files::create(&args.dir, &directories)?;
+        files::replace(&ca, &inventory_file(&inventory))?;
         let for_clients = if is_current { String::new() } else { update_client(&client, &inventory)? };
         warn(&inventory, days);
         return output(format_args!(
@@ -275,6 +278,13 @@ fn certify(
 
 fn inventory_file(inventory: &Inventory) -> File {
     File::public(INVENTORY, inventory.to_string())
+}
+
+fn client_directory(inventory: &Inventory, authority: &Authority, secrets: &[File]) -> (String, Vec<File>) {
+    let secrets = secrets.iter().filter(|file| [CLIENT_SECRET, ADMIN_TOKEN].contains(&file.name)).cloned();
+    let files =
+        secrets.chain([File::public(CA_CERT, authority.certificate())]).chain(client_files(inventory));
+    (CLIENT_DIR.to_owned(), files.collect())
 }
 
 /// Returns the client files that list the nodes.

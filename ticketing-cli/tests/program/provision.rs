@@ -262,6 +262,19 @@ fn a_new_cluster_updates_the_client_files_if_a_host_changed() {
 }
 
 #[test]
+fn a_new_cluster_from_a_backup_has_the_files_of_its_clients() {
+    let files = Evidence::new();
+    succeeded(&cluster(&files, &["init", "--out", "out", "a"]));
+    let names = ["ca.pem", "client.secret", "admin.token", "client.toml", "client.env", "env"];
+    let read = || names.map(|name| files.read(&format!("out/client/{name}")));
+    let original = read();
+    assert!(original.iter().all(|text| !text.is_empty()));
+    fs::remove_dir_all(files.text("out/client")).expect("it exists");
+    succeeded(&cluster(&files, &["issue", "--dir", "out", "--new-cluster", "restored"]));
+    assert_eq!(read(), original);
+}
+
+#[test]
 fn a_bind_address_must_suit_every_host() {
     for (hosts, bind, cause) in [
         ("10.0.0.1 10.0.0.2 10.0.0.3", "10.0.0.1", Some("cannot both listen on 10.0.0.1")),
