@@ -215,13 +215,14 @@ impl Signals {
         self.child.poll_recv(context).map(|_| (SignalEvent::Child, Route::Direct))
     }
 
-    /// Records the signals that have already arrived.
-    pub(crate) async fn note_pending(&mut self) {
+    /// Records the signals that have already arrived. Returns whether SIGHUP was among them.
+    pub(crate) async fn note_pending(&mut self) -> bool {
+        let mut has_hangup = false;
         loop {
             tokio::select! {
                 biased;
-                _ = self.next() => {}
-                () = std::future::ready(()) => return,
+                event = self.next() => has_hangup |= matches!(event, SignalEvent::Forward(Signal::HUP)),
+                () = std::future::ready(()) => return has_hangup,
             }
         }
     }

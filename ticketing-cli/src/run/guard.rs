@@ -40,7 +40,7 @@ use super::reaper::Change;
 use super::release::{KILLED, LEASE_ENDED, LEFTOVERS, ReleaseRequest, failure, success, take};
 use super::requests::ends_wait;
 use super::target::Target;
-use super::terminal::Terminal;
+use super::terminal::{Terminal, writes_to_terminal};
 use super::{pipe, reaper, start};
 use crate::clock::from_argument;
 use crate::exit::say;
@@ -81,6 +81,7 @@ fn guard(mut arguments: impl Iterator<Item = OsString>) -> Option<()> {
     let command = pid(&step("create the command's process", start::spawn(launch, inherited_mask))?);
     step("create a process group", leave_group())?;
     step("change its directory to /", env::set_current_dir("/"))?;
+    let writes_to_terminal = writes_to_terminal();
     step("open /dev/null", close_streams())?;
     let mut supervisor = Supervisor {
         target: Target::new(getpid(), command, deadlines),
@@ -92,6 +93,7 @@ fn guard(mut arguments: impl Iterator<Item = OsString>) -> Option<()> {
         witness: Terminal::open()
             .filter(|_| system::TRACKS_DESCENDANTS)
             .and_then(|_| Witness::start(getpid()).ok()),
+        writes_to_terminal,
         terminal: None,
         is_finished: false,
         is_childless: false,
@@ -150,7 +152,8 @@ struct Supervisor {
     signals: SignalQueue,
     /// Only on a terminal, and until the command exits.
     witness: Option<Witness>,
-    /// The terminal, if it was still there when the command exited.
+    writes_to_terminal: bool,
+    /// That terminal, if it was still there when the command exited.
     terminal: Option<Terminal>,
     /// No process is left to wait for.
     is_finished: bool,
@@ -258,7 +261,7 @@ impl Supervisor {
         if self.target.lifecycle.status().is_none() {
             match reaper::change(self.target.command(), WaitIdOptions::STOPPED | WaitIdOptions::CONTINUED) {
                 Ok(Some(Change::Stopped(signal))) => {
-                    self.report_if_possible(Message::Suspended(Some(signal)))
+                    self.report_if_possible(Message::Suspended(Some(signal)));
                 }
                 Ok(Some(Change::Continued)) => self.report_if_possible(Message::Suspended(None)),
                 _ => {}
@@ -292,7 +295,7 @@ impl Supervisor {
         for request in self.witness.take().map(Witness::finish).unwrap_or_default() {
             self.share(Input::Request(request));
         }
-        self.terminal = Terminal::open();
+        self.terminal = Terminal::open().filter(|_| self.writes_to_terminal);
         self.share(Input::OwnGroup(reaper::leads_work_group(self.target.command())));
         self.share(Input::Exited(status));
     }

@@ -155,7 +155,7 @@ impl Lifecycle {
             (State::Waiting, Input::WindDown(rule)) => self.schedule.stop_after(now, rule.time),
             (State::Interrupted, Input::WindDown(rule)) => self.schedule.stop_within(now, rule.time),
             (_, Input::WindDown(_)) | (State::Incomplete(_), Input::Interrupt) => {
-                self.schedule.stop_after(now, LINGER)
+                self.schedule.stop_after(now, LINGER);
             }
             _ => {}
         }

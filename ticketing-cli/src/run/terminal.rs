@@ -80,6 +80,11 @@ pub(crate) fn with_sigttou_blocked<T>(act: impl FnOnce() -> T) -> T {
     done
 }
 
+/// Returns whether the command's output goes to a terminal. Otherwise a hangup reaches its work only as SIGHUP.
+pub(crate) fn writes_to_terminal() -> bool {
+    io::stdout().is_terminal() || io::stderr().is_terminal()
+}
+
 /// Returns whether the command should get the terminal before it first accesses it.
 ///
 /// It should not in a pipeline, where a pager or a prompt may need the terminal, nor in a script's background

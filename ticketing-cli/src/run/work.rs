@@ -24,7 +24,7 @@ use super::processes::{Moment, Name, Process, list};
 use super::reaper::{Change, Reaper, change};
 use super::requests::{ExitRequest, ends_wait};
 use super::target::{Target, is_gone};
-use super::terminal::Terminal;
+use super::terminal::{Terminal, writes_to_terminal};
 use crate::dispositions::suspend;
 use crate::lock::client::Held;
 use crate::lock::signals::{self, SignalEvent, Signals};
@@ -178,8 +178,8 @@ impl<'a> Work<'a> {
             // A service manager signals the command too, which can exit before `run` has read its own signal. A later
             // signal does not undo the success (`SC-9`).
             yield_now().await;
-            signals.note_pending().await;
-            if signals.has_exit_request {
+            let has_hangup = signals.note_pending().await;
+            if has_hangup || signals.has_exit_request {
                 self.share(Input::Interrupt);
             }
         }
@@ -499,7 +499,7 @@ impl<'a> Work<'a> {
     /// Terminates the remaining processes in scope. Waits until they have exited or the lease has expired,
     /// because a killed process can take time to die.
     async fn sweep(&mut self, signals: &mut Signals, lease_stop: &Notify, warn: &impl Fn(&str)) -> Leftovers {
-        let terminal = Terminal::open();
+        let terminal = Terminal::open().filter(|_| writes_to_terminal());
         let mut has_warned = false;
         let mut has_waited = false;
         let mut announce_at = Some(now() + LINGER);
@@ -518,11 +518,12 @@ impl<'a> Work<'a> {
             }
             if has_waited && self.state() == State::Waiting {
                 // A service manager or a hangup can end the background work before `run` has read its own signal.
+                let mut has_hangup = terminal.as_ref().is_some_and(Terminal::has_hung_up);
                 if is_finished {
                     yield_now().await;
-                    signals.note_pending().await;
+                    has_hangup |= signals.note_pending().await;
                 }
-                if signals.has_exit_request || terminal.as_ref().is_some_and(Terminal::has_hung_up) {
+                if has_hangup || signals.has_exit_request {
                     self.share(Input::Interrupt);
                 }
             }

@@ -373,15 +373,20 @@ fn a_request_to_exit_to_either_supervisor_ends_the_wait_for_background_work() {
 
 #[test]
 fn background_work_that_a_service_manager_stops_is_incomplete() {
-    let mut stop = Stop::start_waiting(&["--grace", "120"]);
-    // The work is gone before `run` can react, so `run` stops nothing.
-    stop.run.stop();
-    stop.run.signal(Signal::SIGTERM);
-    assert_eq!(stop.finish(), "clean\n");
-    stop.run.signal(Signal::SIGCONT);
-    assert_eq!(stop.run.code(), Some(85));
-    let stderr = stop.run.stderr();
-    assert!(stderr.contains("a request to exit may have reached") && !stderr.contains("stopped"), "{stderr}");
+    concurrently([Signal::SIGTERM, Signal::SIGHUP], |signal| {
+        let mut stop = Stop::start_waiting(&["--grace", "120"]);
+        // The work is gone before `run` can react, so `run` stops nothing.
+        stop.run.stop();
+        stop.run.signal(signal);
+        assert_eq!(stop.finish(), "clean\n");
+        stop.run.signal(Signal::SIGCONT);
+        assert_eq!(stop.run.code(), Some(85), "{signal}");
+        let stderr = stop.run.stderr();
+        assert!(
+            stderr.contains("a request to exit may have reached") && !stderr.contains("stopped"),
+            "{stderr}"
+        );
+    });
 }
 
 #[test]
@@ -423,7 +428,7 @@ fn a_sleep_whose_parent_has_exited_is_not_work() {
     let cases = [("env", ""), ("env", "exec > >(tee log);"), ("timeout 600", ""), ("env", "kill -9 $PPID;")];
     concurrently(cases, |(wrapper, prelude)| {
         let evidence = Evidence::new();
-        evidence.write("script", &format!("{prelude} {WATCHDOG}"));
+        evidence.write("script", format!("{prelude} {WATCHDOG}"));
         let output = run_job(&evidence, &["sh", "-c", &format!("exec {wrapper} bash script")]);
         assert_exit(&output, 0, "");
         let sleep = Pid::from_raw(evidence.line("pid").parse().expect("a pid"));

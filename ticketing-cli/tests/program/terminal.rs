@@ -384,14 +384,15 @@ fn the_jobs_of_an_interactive_shell_survive() {
 }
 
 #[test]
-fn a_hangup_makes_background_work_incomplete_unless_it_is_ignored() {
+fn a_hangup_makes_background_work_incomplete_unless_it_is_ignored_or_the_output_is_redirected() {
     // The shell leads the session, and passes no SIGHUP on to `run`.
-    for (trap, code) in [(":", "85"), ("''", "0")] {
+    for (trap, output, code) in [(":", "", "85"), ("''", "", "0"), (":", "> output", "0")] {
         let server = Server::start();
         let evidence = Evidence::new();
-        let work = "while printf .; do sleep 0.05; done &";
+        // The work ends at the hangup, wherever its standard streams go.
+        let work = "while printf . >&3; do sleep 0.05; done &";
         let script = format!(
-            "cd '{}'; trap {trap} HUP; run k -- sh -c '{work}' 2> log; echo $? > code",
+            "cd '{}'; trap {trap} HUP; run k -- sh -c '{work}' 3>&1 {output} 2> log; echo $? > code",
             evidence.text("")
         );
         let pty = open_terminal();

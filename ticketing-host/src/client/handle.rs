@@ -97,8 +97,7 @@ impl Client {
 
     /// Acquires up to 16 keys, all or none, with options such as a label or automatic renewal.
     ///
-    /// Automatic renewal runs in the client's background task, so do not block the runtime that built the
-    /// client.
+    /// Automatic renewal runs on the runtime that built the client, and needs an idle worker there.
     ///
     /// # Errors
     /// Fails like [`acquire`](Self::acquire). If the call needs the extended protocol and the server does not
