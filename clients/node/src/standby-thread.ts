@@ -17,6 +17,8 @@ import { Warnings } from "./warnings.js";
 /** A blocked event loop is noticed within two scans, which leaves over half of the lease for the renewal. */
 const SCANS_PER_LEASE = 40;
 const MIN_SCAN_INTERVAL_MS = 50;
+/** Shorter synchronous steps go unnoticed. A server allows 10 s for a TLS handshake, which takes several of them. */
+const MAX_SCAN_INTERVAL_MS = 750;
 /** A client that has had no ticket for this time sends its route again before its next one. */
 const FORGET_AFTER_MS = 3 * ROUTE_INTERVAL_MS;
 
@@ -63,7 +65,8 @@ function onMessage(message: ToStandby): void {
 function onRoute(number: number, route: Route, shortestLease: number): void {
   clients.get(number)?.transport?.close();
   clients.set(number, { route, usedAt: performance.now() });
-  const intervalMs = Math.max((shortestLease * 1000) / SCANS_PER_LEASE, MIN_SCAN_INTERVAL_MS);
+  const shareMs = (shortestLease * 1000) / SCANS_PER_LEASE;
+  const intervalMs = Math.min(Math.max(shareMs, MIN_SCAN_INTERVAL_MS), MAX_SCAN_INTERVAL_MS);
   if (intervalMs < scanIntervalMs) scanEvery(intervalMs);
 }
 

@@ -92,6 +92,13 @@ describe("while the event loop is blocked", { concurrency: 2, timeout: 300_000 }
     assert.deepEqual(await output, ["succeeded"]);
   });
 
+  test("a long lease does not delay the standby, which would then miss steps of a few seconds", async (t) => {
+    const mock = await start(t);
+    const { output } = run(t, "untilRenewed", { urls: mock.urls }, { leaseMs: 250_000, graceMs: 0 });
+    serve(mock, { ...HEALTHY, acquire: ({ grant }) => grant(7n, 6) });
+    assert.deepEqual(await output, ["succeeded"]);
+  });
+
   test("the standby fails over, and follows a rotation of the secret", async (t) => {
     const mock = await start(t);
     const secretFile = temporaryFile(t, "secret", "old");
