@@ -283,7 +283,7 @@ class Blocking(LazyTest):
 
     def test_futures_of_as_completed_are_waited_for(self) -> None:
         with ThreadPoolExecutor(1) as threads:
-            for collect in (list, dict.fromkeys):
+            for collect in (list, dict.fromkeys, lambda futures: dict(enumerate(futures)).values()):
                 futures = collect([threads.submit(time.sleep, 0.1)])
                 completed = self.job(partial(as_completed, futures))
                 self.assertTrue(all(future.done() for future in futures))

@@ -14,7 +14,7 @@ import sys
 import threading
 import traceback
 import weakref
-from collections.abc import Iterator
+from collections.abc import Iterator, KeysView, ValuesView
 from types import CodeType, FrameType
 from typing import Any, Callable
 
@@ -183,7 +183,7 @@ def executor_futures(iterator: object) -> list[object] | None:
     if "iterable" in variables:  # `ProcessPoolExecutor` flattens the results of its chunks
         return executor_futures(variables["iterable"])
     futures = variables.get("fs")  # a deque with `buffersize`
-    return list(futures) if isinstance(futures, (list, tuple, set, dict)) else None
+    return list(futures) if isinstance(futures, (list, tuple, set, dict, KeysView, ValuesView)) else None
 
 
 # The cancellation of tasks.
