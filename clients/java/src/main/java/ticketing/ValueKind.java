@@ -11,15 +11,17 @@ import java.util.stream.BaseStream;
 enum ValueKind {
     PLAIN, ARRAY, COLLECTION, FUTURE, STREAM, PUBLISHER, PROCESS, THREAD;
 
-    private static final ClassValue<ValueKind> KINDS = new ClassValue<>() {
+    private static final ValueKind[] ALL = values();
+    /** A constant that was stored in a class of the JDK would keep this library's class loader alive. */
+    private static final ClassValue<Integer> ORDINALS = new ClassValue<>() {
         @Override
-        protected ValueKind computeValue(Class<?> type) {
-            return classify(type);
+        protected Integer computeValue(Class<?> type) {
+            return classify(type).ordinal();
         }
     };
 
     static ValueKind of(Object value) {
-        return value == null ? PLAIN : KINDS.get(value.getClass());
+        return value == null ? PLAIN : ALL[ORDINALS.get(value.getClass())];
     }
 
     private static ValueKind classify(Class<?> type) {
