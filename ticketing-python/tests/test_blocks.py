@@ -107,6 +107,25 @@ class Blocks(ServerTest):
                 until(lambda logs=logs: "without leaving" in str(logs.output))
             task.get_coro().close()
 
+    def test_block_stops_renewing_when_the_thread_of_its_loop_has_ended(self) -> None:
+        client = AsyncClient(self.address, secret_file=self.secret)
+        self.addCleanup(lambda: asyncio.run(client.close()))
+
+        async def work() -> None:
+            async with client.lock("k", **SHORT):
+                entered.set_result(None)
+                await asyncio.Future()
+
+        with contextlib.closing(asyncio.new_event_loop()) as loop, self.assertLogs("ticketing_client") as logs:
+            loop.set_exception_handler(lambda *_: None)  # it would report the pending task
+            entered = loop.create_future()
+            task = loop.create_task(work())
+            with ThreadPoolExecutor(1) as thread:
+                thread.submit(loop.run_until_complete, entered).result()
+            self.assertTrue(self.is_free(self.other, "k"))
+            until(lambda: "without leaving" in str(logs.output))
+        task.get_coro().close()
+
     def test_short_blocks_do_not_each_wake_the_io_thread(self) -> None:
         client = warm_up(self.client(self.address))
         tickets = [client.acquire(f"k{number}", **TERMS) for number in range(10)]

@@ -7,6 +7,7 @@ import itertools
 import multiprocessing
 import sqlite3
 import subprocess
+import sys
 import threading
 import time
 from concurrent.futures import CancelledError, Future, ProcessPoolExecutor, ThreadPoolExecutor, as_completed
@@ -288,6 +289,24 @@ class Blocking(LazyTest):
                 completed = self.job(partial(as_completed, futures))
                 self.assertTrue(all(future.done() for future in futures))
                 self.assertEqual(list(completed), list(futures))
+
+    def test_iterator_of_asyncio_as_completed_is_not_returned_before_its_tasks_end(self) -> None:
+        tasks = []
+
+        async def work(*_):
+            tasks.append(asyncio.ensure_future(asyncio.sleep(0.1)))
+            return asyncio.as_completed(tasks)
+
+        async def main() -> None:
+            async with AsyncClient(self.address, secret_file=self.secret) as client:
+                if sys.version_info >= (3, 13):  # the iterator no longer shows its tasks
+                    with self.assertRaises(TypeError):
+                        await client.with_lock("k", work)
+                else:
+                    await client.with_lock("k", work)
+                    self.assertTrue(tasks[0].done())
+
+        asyncio.run(main())
 
     def test_interrupted_wait_does_not_release_the_lock_of_a_running_thread(self) -> None:
         future = Future()

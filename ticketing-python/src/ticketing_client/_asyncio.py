@@ -57,10 +57,10 @@ def _has_finished(owner: Any) -> bool:
     return task is None or task.done()
 
 
-def _is_stranded(owner: Any) -> bool:
-    """Returns whether a task can never resume, because its event loop was closed first."""
+def _is_stranded(owner: Any, is_loop_gone: Callable[[], bool]) -> bool:
+    """Returns whether a task can never resume, because its event loop went away first."""
     task = owner() if owner else None
-    return task is not None and not task.done() and task.get_loop().is_closed()
+    return task is not None and not task.done() and is_loop_gone()
 
 
 def _promise(raises: bool = True, driver: Driver | None = None) -> tuple[asyncio.Future[Any], Tell[Any]]:
@@ -484,7 +484,7 @@ class AsyncTicket(BaseTicket):
     async def __aenter__(self) -> AsyncTicket:
         owner = _current_owner()
         self._enter(owner)
-        self._hold.is_abandoned = functools.partial(_is_stranded, owner)
+        self._hold.is_abandoned = functools.partial(_is_stranded, owner, loop_probe())
         return self
 
     async def __aexit__(

@@ -170,8 +170,8 @@ def _find_job(code: CodeType) -> weakref.ref[Any] | None:
 
 
 def is_executor_iterator(value: object) -> bool:
-    """Returns whether `value` is an iterator from `concurrent.futures`, such as the result of `Executor.map`."""
-    return _iterator_module(value).startswith("concurrent.futures.")
+    """Returns whether `value` is an iterator over futures, such as that of `Executor.map` or `as_completed`."""
+    return _iterator_module(value).startswith(("concurrent.futures.", "asyncio.tasks"))
 
 
 def executor_futures(iterator: object) -> list[object] | None:
