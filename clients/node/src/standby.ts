@@ -28,8 +28,14 @@ class Thread {
       );
     };
     try {
-      // The application's options and NODE_OPTIONS would run its preloaded modules again. Bun needs NO_PROXY.
-      this.#worker = new Worker(PROGRAM, { eval: true, execArgv: [], env: IS_BUN ? process.env : {} });
+      this.#worker = new Worker(PROGRAM, {
+        eval: true,
+        // The application's options and NODE_OPTIONS would run its preloaded modules again. Bun needs NO_PROXY.
+        execArgv: [],
+        env: IS_BUN ? process.env : {},
+        // The default reserves hundreds of megabytes, which aborts a process that has a limit on its address space.
+        resourceLimits: { codeRangeSizeMb: 16 },
+      });
       this.#worker.on("error", fail);
       this.#worker.on("message", (message) => this.#onMessage(message));
       this.#worker.unref();
