@@ -53,7 +53,7 @@ fn each_subcommand_has_a_manual_page_with_its_exit_codes() {
     for subcommand in SUBCOMMANDS {
         assert!(page(&format!("ticketing-{subcommand}")).contains(".SH OPTIONS"), "{subcommand}");
     }
-    assert!(page("ticketing-run").contains("\n  79   the command was stopped"), "{}", page("ticketing-run"));
+    assert!(page("ticketing-run").contains("\n  79   the command or its"), "{}", page("ticketing-run"));
     assert!(page("ticketing-cluster-status").contains("any one node can stop"));
 
     let output = ticketing("man").arg("/dev/null/man").output().expect("it starts");
