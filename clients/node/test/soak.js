@@ -101,7 +101,8 @@ assert.ok(
   tally.succeeded && tally.cancelled && tally.failed && tally.lost,
   `a result is missing: ${summary}`,
 );
-assert.ok(after.threads <= before.threads && after.sockets <= before.sockets, `leak: ${summary}`);
+// The standby's thread lasts as long as the process.
+assert.ok(after.threads <= before.threads + 1 && after.sockets <= before.sockets, `leak: ${summary}`);
 assert.ok(after.heap <= before.heap + HEAP_TOLERANCE, `memory leak: ${summary}`);
 assert.ok(!process.getActiveResourcesInfo().includes("Timeout"), "a timer is still running");
 console.log(summary);
