@@ -6,6 +6,8 @@ tools=${TICKETING_CI_TOOLS:-${XDG_CACHE_HOME:-$HOME/.cache}/ticketing-ci}
 mkdir -p "$tools"
 # shellcheck disable=SC2034 # Used by the scripts that source this file.
 last_release=$(.ci/last-release)
+# The Rust that builds for other targets. See "Prerequisites" in README.md.
+cross_rust=1.96.0
 
 # need_debian CHECK PACKAGE...: installs the packages unless the shell command CHECK succeeds.
 need_debian() {
@@ -172,12 +174,12 @@ need_zigbuild() {
 # build_static TARGET: runs the manual's command for a static `ticketing-mio`, and sets `static` to the file. The
 # compiler and the linker are pinned, so that the size does not depend on this machine's.
 build_static() {
-    use_tool from_rust_source "$1" 1.94.0
+    use_tool from_rust_source "$1" "$cross_rust"
     need_zigbuild
     local command
     read -ra command < <(grep '^cargo zigbuild ' docs/minimal-hosts.md)
     # RUSTFLAGS would replace the flags in the command's configuration file.
-    env --unset RUSTFLAGS "${command[@]/x86_64-unknown-linux-musl/$1}" --locked
+    env --unset RUSTFLAGS "${command[@]/x86_64-unknown-linux-musl/$1}" --locked --ignore-rust-version
     # shellcheck disable=SC2034 # Used by the scripts that source this file.
     static=$CARGO_TARGET_DIR/$1/minimal/ticketing-mio
 }

@@ -82,7 +82,7 @@ impl LogHeader {
 /// length could look like a torn write, and recovery would truncate all later entries.
 impl codeq::Encode for Content {
     fn encode<W: Write>(&self, mut to: W) -> io::Result<usize> {
-        let encoded = postcard::to_stdvec(self).map_err(io::Error::other)?;
+        let encoded = postcard::to_vec(self).map_err(io::Error::other)?;
         let len = u32::try_from(encoded.len()).ok().filter(|&len| len <= MAX_ENTRY_LEN);
         let len = len
             .ok_or_else(|| io::Error::other(format!("Raft log entry exceeds {MAX_ENTRY_LEN} bytes")))?
@@ -109,7 +109,7 @@ impl codeq::Decode for Content {
         if from.take(len.into()).read_to_end(&mut encoded)? < len as usize {
             return Err(ErrorKind::UnexpectedEof.into());
         }
-        postcard::from_bytes(&encoded).map_err(|error| invalid(format!("corrupt Raft log entry: {error}")))
+        postcard::from_bytes(&encoded).map_err(|error| invalid(format!("corrupt Raft log entry: {error:?}")))
     }
 }
 

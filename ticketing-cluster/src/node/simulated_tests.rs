@@ -450,7 +450,7 @@ async fn the_inflated_ages_of_a_learner_do_not_reach_the_next_leader() {
     let granted = Instant::now();
     assert_eq!(leader.propose(leadership, grants(0, 1)).await, Proposal::Committed);
     cluster.add_learner(SECOND).await;
-    let inflated = postcard::from_bytes(&postcard::to_stdvec(&vec![(1_u64, 4000_u32)]).unwrap()).unwrap();
+    let inflated = postcard::from_bytes(&postcard::to_vec(&vec![(1_u64, 4000_u32)]).unwrap()).unwrap();
     let learner = &cluster.nodes[&4].context.state;
     learner.ages().receive(9, &inflated);
     learner.ages().trust(9);

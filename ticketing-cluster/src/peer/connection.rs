@@ -117,7 +117,7 @@ impl Connection {
         let buffered = self.frames.read_buffer().len();
         while let Poll::Ready(frame) = self.frames.poll_next_unpin(cx) {
             let frame = frame.ok_or(ErrorKind::UnexpectedEof)??;
-            let Numbered::<Response> { number, body } = decode(&frame).map_err(io::Error::other)?;
+            let Numbered::<Response> { number, body } = decode(&frame)?;
             self.progress_at = Instant::now();
             if matches!(body, Response::Busy) {
                 self.check_busy()?;

@@ -34,8 +34,8 @@ pub(crate) struct Header {
 pub(crate) fn write(applied: Option<Place>, members: (Option<Place>, Members), replica: &Replica) -> Bytes {
     let header = Header { applied, members, leadership: replica.leadership(), batches: replica.batches() };
     let (version, header) = match replica.level() {
-        BASE_LEVEL => (1, postcard::to_stdvec(&header)),
-        level => (2, postcard::to_stdvec(&(header, level))),
+        BASE_LEVEL => (1, postcard::to_vec(&header)),
+        level => (2, postcard::to_vec(&(header, level))),
     };
     let header = header.expect("the header is serializable");
     let len = u32::try_from(header.len()).expect("the members fit into 4 GiB");
@@ -105,7 +105,7 @@ fn split(bytes: &[u8]) -> io::Result<(Header, u16, &[u8])> {
         2 => postcard::from_bytes(header),
         _ => return Err(invalid(format!("corrupt snapshot: invalid version {version}"))),
     };
-    let (header, level) = decoded.map_err(|error| invalid(format!("corrupt snapshot header: {error}")))?;
+    let (header, level) = decoded.map_err(|error| invalid(format!("corrupt snapshot header: {error:?}")))?;
     check_level(level)?;
     Ok((header, level, holds))
 }

@@ -18,7 +18,6 @@ use std::sync::LazyLock;
 
 use embedding_common::{configure_accepted, random, reset_at_close, server_arguments, server_config};
 use rustix::event::{PollFd, PollFlags, poll};
-use rustix::fs::{FlockOperation, flock};
 use ticketing_proto::id::ConnectionId;
 use ticketing_proto::limits::{Limits, READ_BUFFER_LEN};
 use ticketing_proto::server::{CloseReason, Hub, Server, ServerEvent, StoreResult, Stored};
@@ -33,8 +32,7 @@ fn main() -> Result<(), Box<dyn Error>> {
         PathBuf::from(std::env::var_os("STATE_DIR").ok_or("set STATE_DIR to the state directory")?);
     // Two servers on one state would grant the same locks.
     let lock = File::open(&directory)?;
-    flock(&lock, FlockOperation::NonBlockingLockExclusive)
-        .map_err(|error| format!("cannot lock STATE_DIR: {error}"))?;
+    lock.try_lock().map_err(|error| format!("cannot lock STATE_DIR: {error}"))?;
 
     let mut hub = Hub::new(now(), server_config(secret, Limits::default()))?;
     match fs::read(directory.join("state")) {
