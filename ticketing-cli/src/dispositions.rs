@@ -88,5 +88,5 @@ pub(crate) fn become_command(
     let arguments: Result<Vec<CString>, _> =
         command.into_iter().map(|argument| CString::new(argument.into_vec())).collect();
     let arguments = arguments?;
-    Ok(execvp(arguments.first().ok_or(io::ErrorKind::InvalidInput)?, &arguments)?)
+    execvp(arguments.first().ok_or(io::ErrorKind::InvalidInput)?, &arguments).map_err(io::Error::from)
 }

@@ -157,7 +157,7 @@ impl Slots {
     fn take(&self) -> Result<usize, Problem> {
         let Self { users, limit, used } = self;
         let increment = |used| (used < *limit).then_some(used + 1);
-        used.fetch_update(Ordering::Relaxed, Ordering::Relaxed, increment).map_err(|_| {
+        used.try_update(Ordering::Relaxed, Ordering::Relaxed, increment).map_err(|_| {
             Problem::unavailable(format_args!(
                 "this node is at its limit of {limit} {users} (--http-max-connections)"
             ))

@@ -16,8 +16,7 @@ impl<'a> Arbitrary<'a> for KeyRef<'a> {
     fn arbitrary(u: &mut Unstructured<'a>) -> Result<Self> {
         let text: &str = u.arbitrary()?;
         let word = text.split([' ', '\n']).next().unwrap_or_default();
-        let fits = |&len: &usize| word.is_char_boundary(len);
-        let len = (0..=MAX_KEY_LEN.min(word.len())).rev().find(fits).unwrap_or_default();
+        let len = word.floor_char_boundary(MAX_KEY_LEN);
         KeyRef::new(&word.as_bytes()[..len])
             .or_else(|_| KeyRef::new(b"k"))
             .map_err(|_| arbitrary::Error::IncorrectFormat)

@@ -56,10 +56,10 @@ impl Program {
 /// gives every dependency the same features as `cargo test --workspace`, so nothing is rebuilt.
 fn build() -> Vec<Value> {
     let own = env::current_exe().expect("the path of the test binary");
-    // The test binary is at `target/PROFILE/deps/NAME`.
+    // Tests are below `target/PROFILE/build`, and examples are beside it.
     let profile = own
         .ancestors()
-        .nth(2)
+        .find(|dir| dir.join("build").is_dir())
         .and_then(|dir| dir.file_name()?.to_str())
         .expect("a path in Cargo's target directory");
     let profile = if profile == "debug" { "dev" } else { profile };

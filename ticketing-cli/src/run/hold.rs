@@ -81,7 +81,7 @@ impl<'a> MinimumHold<'a> {
     /// Keeps the lease extended while the command runs.
     pub(super) async fn maintain(&self) -> Infallible {
         if !self.exceeds_lease {
-            return pending().await;
+            pending::<()>().await;
         }
         if self.confirmed.get().is_some() {
             sleep(self.plan.lease / 3).await;

@@ -131,7 +131,8 @@ impl<'a> Work<'a> {
     ) -> Self {
         reaper.watch(command);
         // The command has no descendants yet, and it stays below the guard until that has died.
-        let unrelated = Some(reaper.unrelated()).filter(|_| guard.state() != GuardState::Dead);
+        let unrelated = reaper.unrelated();
+        let unrelated = (guard.state() != GuardState::Dead).then_some(unrelated);
         Self {
             target: Target::new(guard.pid(), command, deadlines),
             guard,

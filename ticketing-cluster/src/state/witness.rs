@@ -104,7 +104,8 @@ impl Witness {
 
     /// Notes that the ages of the tokens up to `last_given` were lowered, so that they are only bounds.
     pub(crate) fn doubt_ages(&mut self, last_given: u64) {
-        self.unknown = VecDeque::from([0..=last_given]);
+        self.unknown.clear();
+        self.unknown.push_back(0..=last_given);
     }
 
     fn add_unknown(&mut self, tokens: RangeInclusive<u64>) {

@@ -124,7 +124,7 @@ impl Acquires {
         }
         let owner = self.next_owner.ok_or(AcquireError::OwnersExhausted)?;
         self.next_owner = owner.next();
-        let sessions_before = Some(links.sessions).filter(|_| !links.is_any_ready());
+        let sessions_before = (!links.is_any_ready()).then_some(links.sessions);
         let must_wait = self.are_full() || !self.index.held_back.is_empty();
         let mut acquire = Acquire::new(now, terms, sessions_before, self.tolerance);
         if must_wait {

@@ -194,9 +194,7 @@ impl Leader {
         if self.entries_under_way() > 0 {
             self.committed += 1;
         }
-        while self.withheld.front().is_some_and(|&(entry, _)| entry <= self.committed)
-            && let Some((_, reply)) = self.withheld.pop_front()
-        {
+        while let Some((_, reply)) = self.withheld.pop_front_if(|(entry, _)| *entry <= self.committed) {
             if let Reply::Extended(pending) = reply
                 && let Some(failure) = self.table.failure_of(pending)
             {
@@ -206,8 +204,7 @@ impl Leader {
                 self.ready.push(reply);
             }
         }
-        while self.unconfirmed_breaks.front().is_some_and(|&entry| entry <= self.committed) {
-            self.unconfirmed_breaks.pop_front();
+        while self.unconfirmed_breaks.pop_front_if(|entry| *entry <= self.committed).is_some() {
             self.table.count_break();
         }
         self.backlog.handle_committed(now, self.committed);
@@ -538,8 +535,8 @@ impl Backend for Leader {
     fn take_history(&mut self) -> Vec<Notable> {
         self.withhold_waits();
         let mut confirmed = Vec::new();
-        while self.unconfirmed_waits.front().is_some_and(|&(entry, ..)| entry <= self.committed)
-            && let Some((_, ended, mut wait)) = self.unconfirmed_waits.pop_front()
+        while let Some((_, ended, mut wait)) =
+            self.unconfirmed_waits.pop_front_if(|(entry, ..)| *entry <= self.committed)
         {
             wait.ago = self.table.now().saturating_since(ended);
             confirmed.push(wait);

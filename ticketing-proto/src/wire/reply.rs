@@ -125,9 +125,9 @@ impl<'a> Reply<'a> {
             Self::Busy { owner, key } => busy(owner.value(), key.as_bytes(), out),
             Self::Released { token, key } => released(token, key.as_bytes(), out),
             Self::NotHeld { token, key } => not_held(token, key.as_bytes(), out),
-            Self::Moved { leader } => encode(out, [b'M'], leader.as_bytes()),
-            Self::LeaderChanged { leader } => encode(out, [b'L'], leader.unwrap_or_default().as_bytes()),
-            Self::Error(reason) => encode(out, [b'E'], reason.as_str().as_bytes()),
+            Self::Moved { leader } => encode(out, *b"M", leader.as_bytes()),
+            Self::LeaderChanged { leader } => encode(out, *b"L", leader.unwrap_or_default().as_bytes()),
+            Self::Error(reason) => encode(out, *b"E", reason.as_str().as_bytes()),
         }
     }
 }
@@ -170,7 +170,7 @@ fn encode_with_word(out: &mut Vec<u8>, op: u8, word: u64, key: &[u8]) {
 
 /// Reads the header as two big-endian words. A missing word is 0.
 fn header_words(header: &[u8]) -> [u64; 2] {
-    let mut words = header.chunks_exact(8).map(|chunk| chunk.try_into().map_or(0, u64::from_be_bytes));
+    let mut words = header.as_chunks().0.iter().copied().map(u64::from_be_bytes);
     [words.next().unwrap_or(0), words.next().unwrap_or(0)]
 }
 

@@ -62,13 +62,10 @@ impl InMemoryServer {
     /// # Panics
     /// If any reply is not a grant.
     pub fn releases(&self) -> Vec<u8> {
-        let replies = self.out.chunks_exact(GRANT_LEN);
-        assert!(
-            replies.remainder().is_empty() && replies.clone().all(|reply| reply[0] == b'A'),
-            "all are granted"
-        );
-        let release = |reply: &[u8]| [&b"R"[..], &reply[1..9], &reply[17..]].concat();
-        replies.flat_map(release).collect()
+        let (replies, rest) = self.out.as_chunks::<GRANT_LEN>();
+        assert!(rest.is_empty() && replies.iter().all(|reply| reply[0] == b'A'), "all are granted");
+        let release = |reply: &[u8; GRANT_LEN]| [&b"R"[..], &reply[1..9], &reply[17..]].concat();
+        replies.iter().flat_map(release).collect()
     }
 
     /// # Panics

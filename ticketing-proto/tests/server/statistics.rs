@@ -85,7 +85,7 @@ fn statistics_match_a_scripted_run() {
 
     // `second` was granted the lock at 2 s, and has held it for 3 + 20 + 0.25 + 10 s.
     run.send(second, &release(2, "held"), &released(2, "held"));
-    let unknown = [b'?', b'\n'];
+    let unknown = *b"?\n";
     run.send(second, &unknown, &error(Reason::BadOp));
     run.rig.eof(second);
     assert_eq!(run.rig.server.hub().readiness(run.rig.now), Ok(()));

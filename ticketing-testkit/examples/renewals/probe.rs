@@ -20,7 +20,7 @@ pub(crate) fn start(builder: ClientBuilder) -> Receiver<Grant> {
     let probe = async move {
         let client = builder.build()?;
         let options = AcquireOptions::new(Duration::ZERO).wait(Duration::from_secs(60));
-        for number in 0_u64.. {
+        for number in 0..=u64::MAX {
             let (requested, grants) = (Instant::now(), grants.clone());
             let acquiring = client.acquire(&format!("probe-{number}"), options);
             tokio::spawn(async move {

@@ -141,7 +141,7 @@ impl Connection {
             return;
         }
         let leader = member.leader();
-        let mut next = Some(request).filter(|_| self.config.has(Fault::FollowersForward));
+        let mut next = self.config.has(Fault::FollowersForward).then_some(request);
         while let Some(request) = next {
             if let Request::Acquire { lease, owner, key, .. } = request {
                 let (lock, lease) = (key.clone(), Duration::from_secs(lease.into()));

@@ -122,21 +122,19 @@ impl Run<'_> {
         job: Option<&mut JobRun<'_>>,
         lease_stop: &Notify,
     ) -> Infallible {
-        let Some(job) = job.filter(|_| self.plan.max_hold.is_some()) else { return pending().await };
-        // The time alone does not show a failure, because the command may have exited by itself.
-        lease_stop.notified().await;
-        loop {
-            let halfway = self.deadlines(held.valid_until()).term_at + self.plan.grace / 2;
-            if now() < halfway {
-                sleep(sleep_interval(now(), halfway)).await;
-                continue;
+        if let Some(job) = job.filter(|_| self.plan.max_hold.is_some()) {
+            // The time alone does not show a failure, because the command may have exited by itself.
+            lease_stop.notified().await;
+            let halfway = || self.deadlines(held.valid_until()).term_at + self.plan.grace / 2;
+            while now() < halfway() {
+                sleep(sleep_interval(now(), halfway())).await;
             }
             if held.is_at_max_hold(self.plan) {
                 job.scope.stop(now(), MAX_HOLD_REASON);
                 self.finish(held, job, "failure").await;
             }
-            return pending().await;
         }
+        pending().await
     }
 
     /// Makes the scope's requests with the due time that a report would store now, and returns its next other action.

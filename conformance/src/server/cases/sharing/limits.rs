@@ -100,7 +100,7 @@ pub(in super::super) const CASES: &[Case<CaseContext>] = &[
 ];
 
 fn negotiation(context: &mut CaseContext) -> Verdict {
-    for op in [b'G', b'O', b'X'] {
+    for op in *b"GOX" {
         let mut peer = context.extended()?;
         peer.frames.stream.send_described(&[op], "an op that was not negotiated")?;
         peer.expect_fatal("bad_op")?;
