@@ -50,6 +50,7 @@ async fn a_try_does_not_race_the_cancel_of_the_one_before(adapter: Adapter) {
 
 async fn waiting_for_a_loss_retains_nothing(adapter: Adapter) {
     struct Counted;
+    #[expect(clippy::manual_noop_waker, reason = "the test counts the references")]
     impl Wake for Counted {
         fn wake(self: Arc<Self>) {}
     }

@@ -50,8 +50,8 @@ fn burst(client: &mut TcpStream) {
     client.read_exact(&mut challenge).unwrap();
     let mut output = [0; 44 + 64 * 16];
     output[..44].copy_from_slice(&response(&Secret::default(), &challenge[7..50]));
-    for acquire in output[44..].chunks_exact_mut(16) {
-        acquire.copy_from_slice(b"A\0\x01\0\0\0\0\0\0\0\x01hold\n");
+    for acquire in output[44..].as_chunks_mut().0 {
+        *acquire = *b"A\0\x01\0\0\0\0\0\0\0\x01hold\n";
     }
     client.write_all(&output).unwrap();
     // Each `T` is 14 bytes. The very first reply may be an `A`, which adds an 8-byte token.
