@@ -56,7 +56,7 @@ impl Program {
 /// gives every dependency the same features as `cargo test --workspace`, so nothing is rebuilt.
 fn build() -> Vec<Value> {
     let own = env::current_exe().expect("the path of the test binary");
-    // Tests are below `target/PROFILE/build`, and examples are beside it.
+    // Tests are below `target/PROFILE/build`, and examples are in `target/PROFILE/examples`.
     let profile = own
         .ancestors()
         .find(|dir| dir.join("build").is_dir())
