@@ -2,6 +2,8 @@
 
 use std::fmt::{self, Write as _};
 
+use unicode_normalization::char::is_combining_mark;
+
 /// Displays untrusted text safely by escaping non-printable characters, including control characters, line
 /// and paragraph separators, and direction marks. Text in any script is displayed unchanged.
 pub struct Escaped<'a>(pub &'a str);
@@ -82,8 +84,7 @@ pub(crate) fn classify(text: &str) -> impl Iterator<Item = (char, bool)> {
                 base = Some(character).filter(|&base| base != ' ');
                 true
             }
-            // In a string, `escape_debug` escapes a combining mark only at the start.
-            _ => base.is_some() && format!("a{character}").escape_debug().count() == 2,
+            _ => base.is_some() && is_combining_mark(character),
         };
         base = base.filter(|_| is_plain);
         (character, is_plain)
