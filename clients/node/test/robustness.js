@@ -1,4 +1,4 @@
-// The worker for .ci/robustness. ticketing-testkit/tests/robustness/clients.py describes its input and output.
+// The worker for .ci/robustness. testing/testkit/tests/robustness/clients.py describes its input and output.
 import { writeSync } from "node:fs";
 import { createInterface } from "node:readline";
 import { setTimeout as sleep } from "node:timers/promises";

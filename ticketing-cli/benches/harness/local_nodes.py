@@ -1,1 +1,1 @@
-../../../ticketing-testkit/local_nodes.py
+../../../testing/testkit/local_nodes.py

@@ -1,6 +1,6 @@
 //go:build linux
 
-// Command robustness is the worker for .ci/robustness. ticketing-testkit/tests/robustness/clients.py describes its
+// Command robustness is the worker for .ci/robustness. testing/testkit/tests/robustness/clients.py describes its
 // input and output.
 package main
 

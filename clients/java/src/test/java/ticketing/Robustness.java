@@ -12,7 +12,7 @@ import java.util.concurrent.ScheduledExecutorService;
 import java.util.concurrent.TimeUnit;
 
 /**
- * The worker for .ci/robustness. ticketing-testkit/tests/robustness/clients.py describes its input and
+ * The worker for .ci/robustness. testing/testkit/tests/robustness/clients.py describes its input and
  * output.
  */
 final class Robustness {

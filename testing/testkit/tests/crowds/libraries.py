@@ -1,0 +1,1 @@
+../../../../ticketing-http/tests/libraries.py

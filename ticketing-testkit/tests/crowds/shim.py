@@ -1,1 +1,0 @@
-../../../ticketing-http/tests/shim.py
