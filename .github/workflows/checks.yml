@@ -16,7 +16,7 @@ jobs:
       - uses: actions/checkout@v4
         with:
           fetch-depth: 0
-      - run: .ci/in-debian .ci/run
+      - run: .ci/github/in-debian .ci/run
 
   macos:
     runs-on: macos-latest
@@ -24,4 +24,4 @@ jobs:
     continue-on-error: true
     steps:
       - uses: actions/checkout@v4
-      - run: .ci/demo
+      - run: .ci/github/demo

@@ -66,7 +66,7 @@ def run(directory: Path, *command: object) -> None:
 
 def extract_release(directory: Path) -> Path:
     """Returns the last release's clients/, whose examples and shims the installers can use instead of today's."""
-    commit = subprocess.check_output([ROOT / ".ci/commit-of"], text=True).strip()
+    commit = subprocess.check_output([ROOT / ".ci/baseline/commit-of"], text=True).strip()
     run(ROOT, "git", "archive", "--output", directory / "release.tar", commit, "clients")
     run(directory, "tar", "-xf", "release.tar")
     return directory / "clients"

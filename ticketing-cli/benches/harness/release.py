@@ -32,7 +32,7 @@ class Version:
 @functools.cache
 def last_release() -> Version:
     """Unpacks and builds the last release under `target`, where later runs find it."""
-    commit = output(".ci/commit-of").strip()
+    commit = output(".ci/baseline/commit-of").strip()
     tree = ROOT / f"target/bench-{commit}"
     if not tree.exists():
         tree.parent.mkdir(exist_ok=True)

@@ -181,7 +181,7 @@ def matching(pattern):
 
 
 def main():
-    parser = argparse.ArgumentParser(".ci/crowds", description=__doc__)
+    parser = argparse.ArgumentParser(".ci/scenarios/crowds", description=__doc__)
     parser.add_argument(
         "cells",
         nargs="*",

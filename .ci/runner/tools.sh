@@ -5,7 +5,7 @@
 tools=${TICKETING_CI_TOOLS:-${XDG_CACHE_HOME:-$HOME/.cache}/ticketing-ci}
 mkdir -p "$tools"
 # shellcheck disable=SC2034 # Used by the scripts that source this file.
-last_release=$(.ci/last-release)
+last_release=$(.ci/baseline/last-release)
 # The Rust that builds for other targets. See "Prerequisites" in README.md.
 cross_rust=1.96.0
 
@@ -205,14 +205,14 @@ need_compose() {
 }
 
 need_history() {
-    .ci/commit-of >/dev/null || missing "the full git history (git fetch --unshallow)"
+    .ci/baseline/commit-of >/dev/null || missing "the full git history (git fetch --unshallow)"
 }
 
 # use_tool from_release VERSION [PROFILE]: builds the `ticketing` and `ticketing-mio` binaries of a release.
 from_release() {
     need_history
     git clone --quiet --no-checkout . "$1/source"
-    git -C "$1/source" checkout --quiet "$(.ci/commit-of "$2")"
+    git -C "$1/source" checkout --quiet "$(.ci/baseline/commit-of "$2")"
     local package
     for package in ticketing-cli ticketing-mio; do
         CARGO_PROFILE_DEV_DEBUG=false cargo install --locked --profile "${3:-dev}" --root "$1" \

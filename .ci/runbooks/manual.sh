@@ -1,7 +1,7 @@
 # shellcheck shell=bash
 # Extracts the command blocks of the manual.
 
-docs=$(realpath "$(dirname "${BASH_SOURCE[0]}")/../docs")
+docs=$(realpath "$(dirname "${BASH_SOURCE[0]}")/../../docs")
 
 # manual_block PAGE HEADING [NUMBER]: prints the commands of one of the section's `sh` and `console` blocks, by default the first.
 manual_block() {
