@@ -1,4 +1,4 @@
-//! Replays admin API transcripts of 0.1.13. `ticketing-program/tests/fixtures/README.md` has their format.
+//! Replays admin API transcripts of 0.3.0. `ticketing-program/tests/fixtures/README.md` has their format.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{BufRead as _, BufReader, Write as _};
@@ -14,9 +14,8 @@ use crate::cluster::Cluster;
 use crate::operate::AdminServer;
 use crate::support::{Evidence, Running, Server, TEST_TIMEOUT, eventually, ticketing};
 
-const STANDALONE: &str =
-    include_str!("../../../ticketing-program/tests/fixtures/0.1.13-admin/standalone.txt");
-const CLUSTER: &str = include_str!("../../../ticketing-program/tests/fixtures/0.1.13-admin/cluster.txt");
+const STANDALONE: &str = include_str!("../../../ticketing-program/tests/fixtures/0.3.0-admin/standalone.txt");
+const CLUSTER: &str = include_str!("../../../ticketing-program/tests/fixtures/0.3.0-admin/cluster.txt");
 
 /// A JSON value with its field order, nulls and booleans, but only the types of its numbers and strings.
 ///
@@ -95,7 +94,7 @@ impl Target {
     fn ask(&self, method: &str, path: &str, body: &str) -> String {
         let mut stream = TcpStream::connect(&self.address).expect("it listens");
         stream.set_read_timeout(Some(TEST_TIMEOUT)).expect("TCP");
-        let token = self.token.map(|token| format!("Authorization: Bearer {token}\r\n")).unwrap_or_default();
+        let token = self.token.map_or_default(|token| format!("Authorization: Bearer {token}\r\n"));
         // HTTP/1.0 has no chunks.
         let request = format!(
             "{method} {path} HTTP/1.0\r\nHost: localhost\r\n{token}Content-Type: application/json\r\n\
@@ -153,7 +152,7 @@ fn replay(transcript: &str, server: &str, targets: &BTreeMap<&str, Target>, mut 
 }
 
 #[test]
-fn a_standalone_server_responds_like_0_1_13() {
+fn a_standalone_server_responds_like_the_last_release() {
     const ADMIN: &str = "an-admin-token-for-the-tests";
     const READER: &str = "a-read-token-for-the-tests";
     let files = Evidence::new();
@@ -176,7 +175,7 @@ fn a_standalone_server_responds_like_0_1_13() {
 }
 
 #[test]
-fn a_leader_and_a_follower_respond_like_0_1_13() {
+fn a_leader_and_a_follower_respond_like_the_last_release() {
     let mut cluster = Cluster::empty(3);
     let start = |id| {
         let mut command = cluster.command(id);

@@ -1,4 +1,4 @@
-//! Decodes the JSON of 0.1.13, and checks that it encodes to the same text.
+//! Decodes the JSON of 0.3.0, and checks that it encodes to the same text.
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -11,11 +11,11 @@ use super::locks::{LockRequest, Reply, to_json};
 use super::schema::{Broken, Connections, EndedHolds, Fault, KeyDetails, Locks, Status, Usage};
 
 const TRANSCRIPTS: [&str; 3] = [
-    include_str!("../../tests/fixtures/0.1.13-admin/standalone.txt"),
-    include_str!("../../tests/fixtures/0.1.13-admin/cluster.txt"),
-    include_str!("../../tests/fixtures/0.1.13-admin/unusual.txt"),
+    include_str!("../../tests/fixtures/0.3.0-admin/standalone.txt"),
+    include_str!("../../tests/fixtures/0.3.0-admin/cluster.txt"),
+    include_str!("../../tests/fixtures/0.3.0-admin/unusual.txt"),
 ];
-const PEERS: &str = include_str!("../../tests/fixtures/0.1.13-admin/peers.txt");
+const PEERS: &str = include_str!("../../tests/fixtures/0.3.0-admin/peers.txt");
 
 /// Decodes `json`, and checks that no field is lost, added, moved or changed.
 #[track_caller]
@@ -48,12 +48,12 @@ fn check_response(method: &str, path: &str, body: &str) {
 fn released_responses_keep_their_encoding() {
     let lines: Vec<&str> = TRANSCRIPTS.into_iter().flat_map(str::lines).collect();
     let mut checked = 0;
-    for exchange in lines.windows(2) {
-        let words: Vec<&str> = exchange[0].split([' ', '?']).collect();
+    for [request, response] in lines.array_windows() {
+        let words: Vec<&str> = request.split([' ', '?']).collect();
         let [method @ ("GET" | "POST" | "PUT"), _, path, ..] = words[..] else { continue };
         // The other paths belong to the HTTP API.
         if path.starts_with("/api/") {
-            match exchange[1].split_once(' ').expect("a status") {
+            match response.split_once(' ').expect("a status") {
                 ("200", body) => check_response(method, path, body),
                 (_, body) => _ = decoded::<Fault>(body),
             }

@@ -119,7 +119,7 @@ impl Health {
         let next_profile = lock(&self.next_accepted).as_ref().map(profile_of).filter(|next| *next != profile);
         let mut recent = self.lead.recent_credentials();
         recent.extend(self.gateway.get().into_iter().flat_map(Gateway::recent_credentials));
-        let callers = self.gateway.get().map(Gateway::credentials_in_use).unwrap_or_default();
+        let callers = self.gateway.get().map_or_default(Gateway::credentials_in_use);
         let index = profile.index();
         let in_use = index.in_use(&self.lead.credentials_in_use(), &callers, &mac);
         let idle = index.idle(&recent, &in_use, &mac);
@@ -311,7 +311,7 @@ mod tests {
 
     #[test]
     fn released_reports_keep_their_encoding() {
-        let released = include_str!("../../../ticketing-program/tests/fixtures/0.1.13-admin/health.txt");
+        let released = include_str!("../../../ticketing-program/tests/fixtures/0.3.0-admin/health.txt");
         assert_eq!(released.lines().count(), 2);
         for json in released.lines() {
             let report: Report = serde_json::from_str(json).unwrap();
