@@ -127,7 +127,7 @@ fn interpreter_line(script: &Path) -> Vec<OsString> {
 fn read_start(file: &Path) -> Vec<u8> {
     let mut start = Vec::new();
     let read = File::open(file).and_then(|file| file.take(LONGEST_FIRST_LINE).read_to_end(&mut start));
-    read.map(|_| start).unwrap_or_default()
+    read.map_or_default(|_| start)
 }
 
 /// Removes the blanks at both ends. Like the kernel, it keeps a carriage return.

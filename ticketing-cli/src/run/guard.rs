@@ -34,7 +34,7 @@ use self::message::Message;
 pub(crate) use self::witness::IDLE;
 use self::witness::Witness;
 use super::lease::{Deadlines, StopSignal};
-use super::lifecycle::{Cause, Input, State};
+use super::lifecycle::{Cause, Input, Lifecycle, State};
 use super::processes::{GUARD_NAME, MAX_NAMES, pid};
 use super::reaper::Change;
 use super::release::{KILLED, LEASE_ENDED, LEFTOVERS, ReleaseRequest, failure, success, take};
@@ -84,7 +84,7 @@ fn guard(mut arguments: impl Iterator<Item = OsString>) -> Option<()> {
     let writes_to_terminal = writes_to_terminal();
     step("open /dev/null", close_streams())?;
     let mut supervisor = Supervisor {
-        target: Target::new(getpid(), command, deadlines),
+        target: Target::new(getpid(), command, Lifecycle::new(deadlines, lock.until)),
         instructions: Some(instructions),
         events,
         unsent: VecDeque::new(),
@@ -101,7 +101,8 @@ fn guard(mut arguments: impl Iterator<Item = OsString>) -> Option<()> {
         next_due: None,
     };
     supervisor.report(Message::Ready(command));
-    if supervisor.supervise(&mut lock.until) {
+    if supervisor.supervise() {
+        lock.until = supervisor.target.lifecycle.valid_until();
         lock.release(supervisor.job_result());
     }
     Some(())
@@ -165,14 +166,13 @@ struct Supervisor {
 }
 
 impl Supervisor {
-    /// Enforces the lease, whose end `until` follows renewals. Returns whether to release the lock: `run` has
-    /// died and no work is left.
-    fn supervise(&mut self, until: &mut Instant) -> bool {
+    /// Enforces the lease. Returns whether to release the lock: `run` has died and no work is left.
+    fn supervise(&mut self) -> bool {
         loop {
             // Read the clock first, so that after a pause every queued renewal and exit is seen before
             // acting.
             let now = now();
-            if !self.read_instructions(now, until) {
+            if !self.read_instructions(now) {
                 return false;
             }
             if let Some(witness) = &mut self.witness {
@@ -185,7 +185,7 @@ impl Supervisor {
             }
             self.target.kill_idle();
             let act = self.target.lifecycle.poll_signal(now);
-            if !self.is_finished && self.target.lifecycle.schedule.is_stopping() {
+            if !self.is_finished && self.target.lifecycle.is_stopping() {
                 let is_finished = self.target.confirm_finished(self.is_childless);
                 // A request to exit that has just ended the processes still counts.
                 self.read_signals();
@@ -195,13 +195,13 @@ impl Supervisor {
                 self.enforce(now, act);
             }
             self.flush();
-            let schedule = &self.target.lifecycle.schedule;
+            let lifecycle = &self.target.lifecycle;
             if self.instructions.is_none()
-                && (self.is_finished || (now >= *until && schedule.is_kill_overdue(now)))
+                && (self.is_finished || (now >= lifecycle.valid_until() && lifecycle.is_kill_overdue(now)))
             {
                 return self.is_finished;
             }
-            self.wait((!self.is_finished || !self.unsent.is_empty()).then(|| schedule.sleep_interval(now)));
+            self.wait((!self.is_finished || !self.unsent.is_empty()).then(|| lifecycle.sleep_interval(now)));
         }
     }
 
@@ -220,15 +220,11 @@ impl Supervisor {
     }
 
     /// Applies the waiting orders. Returns `false` if the guard is to exit.
-    fn read_instructions(&mut self, now: Instant, until: &mut Instant) -> bool {
+    fn read_instructions(&mut self, now: Instant) -> bool {
         let lifecycle = &mut self.target.lifecycle;
         while let Some(instructions) = &self.instructions {
             match Message::read(instructions) {
                 Ok(None) => break,
-                Ok(Some(Message::Extend(valid_until))) => {
-                    lifecycle.schedule.extend(valid_until.saturating_since(*until));
-                    *until = valid_until.max(*until);
-                }
                 Ok(Some(Message::Input(at, input))) => lifecycle.handle_input(at, input),
                 Ok(Some(Message::Job(number))) => self.job = Some(number),
                 Ok(Some(Message::Succeeded(due))) => self.next_due = Some(due),
@@ -292,7 +288,7 @@ impl Supervisor {
 
     fn note_exit(&mut self, status: ExitStatus) {
         // The witness goes first, so that `run` does not take it for a leftover process.
-        for request in self.witness.take().map(Witness::finish).unwrap_or_default() {
+        for request in self.witness.take().map_or_default(Witness::finish) {
             self.share(Input::Request(request));
         }
         self.terminal = Terminal::open().filter(|_| self.writes_to_terminal);

@@ -4,7 +4,6 @@
 //! end the hold. Renewals continue at the usual interval to detect a lost lock.
 
 use std::cell::Cell;
-use std::convert::Infallible;
 use std::future::pending;
 use std::time::Duration;
 
@@ -79,7 +78,7 @@ impl<'a> MinimumHold<'a> {
     }
 
     /// Keeps the lease extended while the command runs.
-    pub(super) async fn maintain(&self) -> Infallible {
+    pub(super) async fn maintain(&self) -> ! {
         if !self.exceeds_lease {
             pending::<()>().await;
         }
@@ -117,14 +116,14 @@ impl<'a> MinimumHold<'a> {
                 };
             }
             if valid_until > reported {
-                guard.extend(valid_until);
+                guard.note_renewal(valid_until);
                 reported = valid_until;
             }
             sleep(sleep_interval(now, self.until.min(valid_until))).await;
         }
     }
 
-    async fn renew_repeatedly(&self) -> Infallible {
+    async fn renew_repeatedly(&self) -> ! {
         while !self.remaining().is_zero() {
             match self.renew().await {
                 Ok(()) => sleep(self.plan.lease / 3).await,

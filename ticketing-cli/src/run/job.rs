@@ -15,12 +15,12 @@ use crate::lock::request::Request;
 use crate::options::value_parsers::seconds;
 
 /// The least time that a scheduled run gets to succeed (`JB-9`).
-const MIN_ALLOWANCE: Duration = Duration::from_secs(3600);
+const MIN_ALLOWANCE: Duration = Duration::from_hours(1);
 /// A trigger this long after its occurrence is late (`JB-5`). That allows for a random delay, but not for a zone that
 /// is wrong by an hour.
-const LATE_AFTER: Duration = Duration::from_secs(59 * 60);
+const LATE_AFTER: Duration = Duration::from_mins(59);
 /// A trigger within this time of a record is another host's copy of the same run (`JB-5`).
-const LATEST_REPEAT: Duration = Duration::from_secs(600);
+const LATEST_REPEAT: Duration = Duration::from_mins(10);
 
 /// The options that run the command one time across all hosts.
 #[derive(Args, Debug)]

@@ -52,7 +52,6 @@ pub(crate) struct StopSchedule {
     lease: Deadlines,
     /// The times of SIGTERM and SIGKILL for work that must end before its lease. Renewals do not move them.
     early: Option<(Instant, Instant)>,
-    /// Renewals no longer postpone the signals.
     is_final: bool,
     has_acted: bool,
     first_kill: Option<Instant>,
@@ -88,13 +87,17 @@ impl StopSchedule {
         self.early = Some((term_at.min(term_before), kill_at.min(kill_before)));
     }
 
-    /// Postpones the lease's signals after a renewal. Returns `false`, and changes nothing, if it is too late.
-    pub(crate) fn extend(&mut self, by: Duration) -> bool {
+    /// Postpones the lease's signals after a renewal, unless they are [final](Self::is_final).
+    pub(crate) fn extend(&mut self, by: Duration) {
         if !self.is_final {
             self.lease.term_at = self.lease.term_at + by;
             self.lease.kill_at = self.lease.kill_at + by;
         }
-        !self.is_final
+    }
+
+    /// Returns whether it is too late for a renewal to postpone the signals.
+    pub(crate) const fn is_final(&self) -> bool {
+        self.is_final
     }
 
     /// Returns the signal that is due at `now`, if any.
@@ -174,15 +177,17 @@ mod tests {
     fn a_renewal_postpones_the_stop_only_until_it_has_begun() {
         let by = Duration::from_secs(5);
         let mut watch = StopSchedule::new(deadlines());
-        assert!(watch.extend(by));
+        watch.extend(by);
         assert_eq!(watch.act(at(12_999)), None);
         assert_eq!(watch.act(at(13_000)), Some(StopSignal::Term));
-        assert!(!watch.extend(by));
+        assert!(watch.is_final());
+        watch.extend(by);
         assert_eq!(watch.act(at(15_000)), Some(StopSignal::Kill));
 
         let mut watch = StopSchedule::new(deadlines());
         watch.stop_now(at(1000));
-        assert!(!watch.extend(by));
+        assert!(watch.is_final());
+        watch.extend(by);
         assert_eq!(watch.act(at(3000)), Some(StopSignal::Kill));
     }
 
@@ -217,7 +222,8 @@ mod tests {
         for (time, renewal, term_at) in [(30, 60, 31_000), (30, 0, 8000), (4, 0, 5000), (0, 0, 3000)] {
             let mut watch = StopSchedule::new(deadlines());
             watch.stop_after(at(1000), Duration::from_secs(time));
-            assert!(watch.extend(Duration::from_secs(renewal)));
+            assert!(!watch.is_final());
+            watch.extend(Duration::from_secs(renewal));
             assert_eq!(watch.act(at(term_at - 1)), None);
             assert_eq!((watch.act(at(term_at)), watch.next()), (Some(StopSignal::Term), at(term_at + 2000)));
         }
@@ -229,10 +235,11 @@ mod tests {
             let mut watch = StopSchedule::new(deadlines());
             watch.stop_within(at(1000), CLEAN_UP);
             assert_eq!(watch.act(at(3000)), Some(StopSignal::Term));
-            assert!(watch.extend(Duration::from_secs(renewal)));
+            assert!(!watch.is_final());
+            watch.extend(Duration::from_secs(renewal));
             assert_eq!(watch.act(at(kill_at - 1)), None);
             assert_eq!(watch.act(at(kill_at)), Some(StopSignal::Kill));
-            assert!(!watch.extend(CLEAN_UP), "a process that cannot be killed must not keep the lock");
+            assert!(watch.is_final(), "a process that cannot be killed must not keep the lock");
         }
     }
 

@@ -1,7 +1,7 @@
 //! The state machine that decides when the command's processes are stopped, and knows why its work ended.
 //!
 //! `run` and its guard each have a copy, and pass each other every [`Input`] with its time before they act on it. Inputs
-//! can cross in the pipes, so the result of those that can does not depend on their order.
+//! can cross in the pipes, so the copies may get them in different orders. The tests list the pairs whose order matters.
 
 use std::process::ExitStatus;
 use std::time::Duration;
@@ -69,6 +69,8 @@ pub(super) enum Input {
     Interrupt,
     /// `run` forwards SIGHUP, which may mean a reload.
     Hangup,
+    /// A renewal was confirmed, and the lease now lasts until this instant.
+    Renewed(Instant),
     /// The lock is lost, or `run` cannot wait for the command.
     Stop,
     RunKilled,
@@ -92,18 +94,22 @@ pub(super) struct Lifecycle {
     hangup: Hangup,
     /// The strongest signal that either supervisor has sent.
     sent: Option<StopSignal>,
-    pub(super) requests: ExitRequests,
-    pub(super) schedule: StopSchedule,
+    /// The end of the lease. The schedule follows it until it is too late to postpone the signals.
+    valid_until: Instant,
+    requests: ExitRequests,
+    schedule: StopSchedule,
 }
 
 impl Lifecycle {
-    pub(super) fn new(lease: Deadlines) -> Self {
+    /// `lease` has the deadlines of a lease that ends at `valid_until`.
+    pub(super) fn new(lease: Deadlines, valid_until: Instant) -> Self {
         Self {
             state: State::Running,
             status: None,
             has_own_group: false,
             hangup: Hangup::default(),
             sent: None,
+            valid_until,
             requests: ExitRequests::default(),
             schedule: StopSchedule::new(lease),
         }
@@ -121,10 +127,47 @@ impl Lifecycle {
         self.has_own_group
     }
 
+    pub(super) const fn valid_until(&self) -> Instant {
+        self.valid_until
+    }
+
+    pub(super) const fn requests(&self) -> &ExitRequests {
+        &self.requests
+    }
+
+    /// Returns whether the work is to end, even if no signal is due yet.
+    pub(super) const fn is_stopping(&self) -> bool {
+        self.schedule.is_stopping()
+    }
+
+    /// Returns whether the end of the lease, or an [`Input::Stop`], calls for a signal.
+    pub(super) fn is_lease_ending(&self, now: Instant) -> bool {
+        self.schedule.is_lease_ending(now)
+    }
+
+    /// Returns whether killed processes have had enough time to exit.
+    pub(super) fn is_kill_overdue(&self, now: Instant) -> bool {
+        self.schedule.is_kill_overdue(now)
+    }
+
+    /// Returns how long to sleep before the next call of [`poll_signal`](Self::poll_signal).
+    pub(super) fn sleep_interval(&self, now: Instant) -> Duration {
+        self.schedule.sleep_interval(now)
+    }
+
+    /// Returns the input for a lease that now ends at `valid_until`, unless that is known or too late.
+    pub(super) fn renewal(&self, valid_until: Instant) -> Option<Input> {
+        (valid_until > self.valid_until && !self.schedule.is_final()).then_some(Input::Renewed(valid_until))
+    }
+
     pub(super) fn handle_input(&mut self, now: Instant, input: Input) {
         match input {
             Input::Request(request) => self.requests.record(request),
             Input::Hangup => self.hangup.record(now),
+            Input::Renewed(valid_until) => {
+                self.schedule.extend(valid_until.saturating_since(self.valid_until));
+                self.valid_until = self.valid_until.max(valid_until);
+            }
             Input::OwnGroup(exists) => self.has_own_group = exists,
             Input::Exited(status) => {
                 self.status = Some(status);

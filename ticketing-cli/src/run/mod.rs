@@ -87,7 +87,7 @@ use self::guard::Guard;
 use self::hold::MinimumHold;
 use self::job::PlannedJob;
 use self::lease::{CLEAN_UP, Deadlines};
-use self::lifecycle::LeftoverRule;
+use self::lifecycle::{LeftoverRule, Lifecycle};
 use self::once::JobRun;
 use self::processes::ProcessTable;
 use self::reaper::Reaper;
@@ -297,8 +297,8 @@ impl Run<'_> {
         signals
             .handle_job_control()
             .map_err(|error| Failure::internal(format_args!("cannot install signal handlers: {error}")))?;
-        let deadlines = self.deadlines(valid_until);
-        let mut work = Work::new(command, guard, reaper, deadlines, valid_until, held, terminal);
+        let lifecycle = Lifecycle::new(self.deadlines(valid_until), valid_until);
+        let mut work = Work::new(command, guard, reaper, lifecycle, held, terminal);
         work.follow_renewal();
         // This fails only if the process has been killed, which `finish` then reports.
         drop(start::launch(launch, &self.command, &info, self.deadlines(held.valid_until()), foreground));

@@ -4,7 +4,6 @@
 
 mod record;
 
-use std::convert::Infallible;
 use std::io::{self, IsTerminal as _};
 use std::ops::ControlFlow::{self, Break, Continue};
 use std::time::Duration;
@@ -139,7 +138,7 @@ impl Run<'_> {
     }
 
     /// Prints why the command does not start, and returns how `run` exits.
-    fn refuse(&self, error: OnceError<Infallible>, fields: &mut ReportFields) -> End {
+    fn refuse(&self, error: OnceError<!>, fields: &mut ReportFields) -> End {
         self.warn(&error.to_string());
         End::Code(match error {
             OnceError::NotRun { .. } => {
@@ -192,7 +191,7 @@ impl Run<'_> {
         while now() < self.deadlines(*until).term_at {
             if held.valid_until() > *until {
                 *until = held.valid_until();
-                guard.extend(*until);
+                guard.note_renewal(*until);
             }
             sleep(FOLLOW_INTERVAL).await;
         }

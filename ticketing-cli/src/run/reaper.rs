@@ -1,7 +1,6 @@
 //! Reaps child processes, including the orphans that a subreaper or PID 1 inherits.
 
 use std::cell::Cell;
-use std::convert::Infallible;
 use std::future::pending;
 use std::mem;
 use std::os::unix::process::ExitStatusExt as _;
@@ -83,7 +82,7 @@ impl Reaper {
     }
 
     /// Reaps children as they exit.
-    pub(super) async fn run(&self) -> Infallible {
+    pub(super) async fn run(&self) -> ! {
         if let Ok(mut exits) = signal(SignalKind::child()) {
             self.reap_all();
             while exits.recv().await.is_some() {
@@ -135,7 +134,7 @@ impl Reaper {
     }
 
     fn other_children(&self) -> Vec<Pid> {
-        let mut children = ProcessTable::open().map(|table| table.children(getpid())).unwrap_or_default();
+        let mut children = ProcessTable::open().map_or_default(|table| table.children(getpid()));
         children.retain(|&child| child != self.guard);
         children
     }

@@ -65,7 +65,7 @@ impl ReleaseRequest {
         fields.push(tls_ca.as_ref().map_or(&[], |file| file.as_os_str().as_bytes()));
         fields.push(tls_name.as_ref().map_or(&[], |name| name.as_bytes()));
         fields.push(secret_path.as_ref().map_or(&[], |file| file.as_os_str().as_bytes()));
-        let request_id = self.request_id.map(RequestId::expose).unwrap_or_default();
+        let request_id = self.request_id.map_or_default(RequestId::expose);
         fields.push(&request_id);
         fields.extend(addresses.iter().map(String::as_bytes));
         let mut bytes = Vec::new();

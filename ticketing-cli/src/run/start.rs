@@ -68,8 +68,7 @@ pub(super) fn launch(
     put(&mut fields, to_argument(deadlines.term_at).as_bytes());
     put(&mut fields, &[foreground, was_ignored(Signal::SIGPIPE as i32)].map(u8::from));
     let numbers = [Some(info.fence), info.slot.map(u64::from), Some(info.valid_until), info.number];
-    let [fence, slot, until, number] =
-        numbers.map(|number| number.map(|it| it.to_string()).unwrap_or_default());
+    let [fence, slot, until, number] = numbers.map(|number| number.map_or_default(|it| it.to_string()));
     for value in [info.key, &info.keys.join(" "), &fence, &slot, &until, &number] {
         put(&mut fields, value.as_bytes());
     }

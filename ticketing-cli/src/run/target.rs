@@ -9,7 +9,7 @@ use nix::sys::signal::{SIGKILL, SIGTERM, kill, killpg};
 use nix::unistd::{Pid, getpgid, getpid};
 use rustix::process::{Signal, kill_process_group};
 
-use super::lease::{Deadlines, StopSignal};
+use super::lease::StopSignal;
 use super::lifecycle::Lifecycle;
 use super::processes::{GUARD_NAME, Name, Process, ProcessTable};
 use crate::system::Handle;
@@ -36,7 +36,7 @@ pub(super) struct Target {
 
 impl Target {
     /// `command` must be a child of `guard` that has not yet been told to start.
-    pub(super) fn new(guard: Pid, command: Pid, lease: Deadlines) -> Self {
+    pub(super) fn new(guard: Pid, command: Pid, lifecycle: Lifecycle) -> Self {
         let handle = Handle::open(command).ok();
         Self {
             group: guard,
@@ -44,7 +44,7 @@ impl Target {
             handle,
             root: guard,
             unrelated: Vec::new(),
-            lifecycle: Lifecycle::new(lease),
+            lifecycle,
             live_member: Cell::new(None),
         }
     }
@@ -133,7 +133,7 @@ impl Target {
     /// Returns whether SIGTERM must not go to the whole process group. Only the process table shows which members
     /// have ignored another request.
     fn is_group_asked(&self) -> bool {
-        let requests = &self.lifecycle.requests;
+        let requests = self.lifecycle.requests();
         requests.has(SIGTERM) || (!requests.is_empty() && ProcessTable::open().is_some())
     }
 
@@ -147,7 +147,7 @@ impl Target {
                 return false;
             }
             if self.is_reached_by_send(process)
-                && self.lifecycle.requests.cover(process, covered.contains(&process.parent))
+                && self.lifecycle.requests().cover(process, covered.contains(&process.parent))
             {
                 covered.insert(process.pid);
             } else {
@@ -283,7 +283,7 @@ impl Target {
     }
 
     fn children_of_root(&self) -> Vec<Pid> {
-        let mut children = ProcessTable::open().map(|table| table.children(self.root)).unwrap_or_default();
+        let mut children = ProcessTable::open().map_or_default(|table| table.children(self.root));
         children.retain(|&child| self.is_related(child));
         children
     }
@@ -316,6 +316,7 @@ mod tests {
     use ticketing_tokio::now;
 
     use super::*;
+    use crate::run::lease::Deadlines;
     use crate::run::processes::pid;
 
     fn sleep_in_group(group: i32) -> Child {
@@ -327,7 +328,8 @@ mod tests {
         let leader = sleep_in_group(0);
         let group = pid(&leader);
         let mut members = [leader, sleep_in_group(group.as_raw())];
-        let target = Target::new(group, group, Deadlines::of(now(), Duration::ZERO, Duration::ZERO));
+        let lease = Deadlines::of(now(), Duration::ZERO, Duration::ZERO);
+        let target = Target::new(group, group, Lifecycle::new(lease, now()));
         for _ in &members {
             assert!(!target.is_empty(group));
             let member = target.live_member.get().expect("a live member");

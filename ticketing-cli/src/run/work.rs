@@ -18,8 +18,8 @@ use tokio::task::yield_now;
 use tokio::time::sleep;
 
 use super::guard::{Guard, GuardState};
-use super::lease::{Deadlines, LINGER, StopSignal};
-use super::lifecycle::{Input, LeftoverRule, State};
+use super::lease::{LINGER, StopSignal};
+use super::lifecycle::{Input, LeftoverRule, Lifecycle, State};
 use super::processes::{Moment, Name, Process, list};
 use super::reaper::{Change, Reaper, change};
 use super::requests::{ExitRequest, ends_wait};
@@ -88,8 +88,6 @@ pub(crate) struct Work<'a> {
     target: Target,
     /// The last result of [`Reaper::unrelated`] from before the guard began to exit.
     unrelated: Vec<Pid>,
-    /// The end of the last confirmed lease.
-    valid_until: Instant,
     terminal: Option<Terminal>,
     /// The origin of the last SIGINT that `run` received.
     int: Option<Origin>,
@@ -119,13 +117,12 @@ impl Drop for Work<'_> {
 }
 
 impl<'a> Work<'a> {
-    /// Takes charge of `command`, which has not started yet. `deadlines` are those of `valid_until`.
+    /// Takes charge of `command`, which has not started yet.
     pub(super) fn new(
         command: Pid,
         guard: &'a mut Guard,
         reaper: &'a Reaper,
-        deadlines: Deadlines,
-        valid_until: Instant,
+        lifecycle: Lifecycle,
         held: &'a Held,
         terminal: Option<Terminal>,
     ) -> Self {
@@ -134,12 +131,11 @@ impl<'a> Work<'a> {
         let unrelated = reaper.unrelated();
         let unrelated = (guard.state() != GuardState::Dead).then_some(unrelated);
         Self {
-            target: Target::new(guard.pid(), command, deadlines),
+            target: Target::new(guard.pid(), command, lifecycle),
             guard,
             reaper,
             held,
             unrelated: unrelated.unwrap_or_else(|| vec![getpgrp()]),
-            valid_until,
             terminal,
             int: None,
             out_of_reach: false,
@@ -335,7 +331,7 @@ impl<'a> Work<'a> {
         tokio::select! {
             event = signals.next() => Some(event),
             () = self.guard.changed() => None,
-            () = sleep(self.target.lifecycle.schedule.sleep_interval(now)) => None,
+            () = sleep(self.target.lifecycle.sleep_interval(now)) => None,
         }
     }
 
@@ -380,17 +376,15 @@ impl<'a> Work<'a> {
     /// Passes a renewal or the loss of the lock on to both supervisors.
     fn follow_lock(&mut self) {
         self.follow_renewal();
-        if self.held.is_lost() && !self.target.lifecycle.schedule.is_lease_ending(now()) {
+        if self.held.is_lost() && !self.target.lifecycle.is_lease_ending(now()) {
             self.share(Input::Stop);
         }
     }
 
     /// Moves the deadlines of both supervisors to the last confirmed lease.
     pub(super) fn follow_renewal(&mut self) {
-        let by = self.held.valid_until().saturating_since(self.valid_until);
-        if !by.is_zero() && self.target.lifecycle.schedule.extend(by) {
-            self.valid_until = self.valid_until + by;
-            self.guard.extend(self.valid_until);
+        if let Some(input) = self.target.lifecycle.renewal(self.held.valid_until()) {
+            self.share(input);
         }
     }
 
@@ -474,7 +468,7 @@ impl<'a> Work<'a> {
 
     /// Returns whether the command's group has the terminal, and received a SIGINT that `run` did not forward.
     fn has_caller_missed_ctrl_c(&self) -> bool {
-        self.target.lifecycle.requests.has(Signal::SIGINT)
+        self.target.lifecycle.requests().has(Signal::SIGINT)
             && self.int.is_none()
             && self.is_command_in_foreground()
     }
@@ -543,7 +537,7 @@ impl<'a> Work<'a> {
             if matches!(self.state(), State::Incomplete(_)) {
                 lease_stop.notify_one();
             }
-            if self.target.lifecycle.schedule.is_kill_overdue(now) {
+            if self.target.lifecycle.is_kill_overdue(now) {
                 let is_still_running = self.target.has_others_out_of_reach();
                 if is_still_running && !mem::replace(&mut has_warned, true) {
                     warn(
@@ -551,7 +545,7 @@ impl<'a> Work<'a> {
                          they exit or the lease expires",
                     );
                 }
-                if now >= self.valid_until {
+                if now >= self.target.lifecycle.valid_until() {
                     return if is_still_running { Leftovers::StillRunning } else { Leftovers::Dying };
                 }
             }

@@ -168,9 +168,9 @@ impl Guard {
         _ = kill(self.pid(), Signal::SIGCONT);
     }
 
-    /// Reports a confirmed renewal. If the write fails, the guard keeps its earlier deadline, which is safe.
-    pub(in crate::run) fn extend(&self, valid_until: Instant) {
-        drop(Message::Extend(valid_until).write(&self.instructions));
+    /// Reports a renewal while `run` has no lifecycle. A guard that misses one keeps its earlier deadline, which is safe.
+    pub(in crate::run) fn note_renewal(&self, valid_until: Instant) {
+        self.share(now(), Input::Renewed(valid_until));
     }
 
     /// Passes an input on to the guard's lifecycle. If the guard is gone, `run` sends the signals itself.

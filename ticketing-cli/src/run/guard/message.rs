@@ -28,8 +28,6 @@ pub(super) enum Message {
     Input(Instant, Input),
 
     // From `run` to the guard:
-    /// A renewal was confirmed, and the lease now lasts until this instant.
-    Extend(Instant),
     /// The command is the run of a job that is due, with this number.
     Job(u64),
     /// The job has succeeded, and its record stores this due time.
@@ -71,7 +69,6 @@ impl Message {
     /// Returns a tag and a value.
     fn encode(self) -> (u8, u128) {
         match self {
-            Self::Extend(until) => (0, until.since_origin().as_nanos()),
             Self::Job(number) => (1, number.into()),
             Self::Succeeded(due) => (2, due.into()),
             Self::Exit => (3, 0),
@@ -86,7 +83,6 @@ impl Message {
 
     fn decode(tag: u8, value: u128) -> Option<Self> {
         Some(match tag {
-            0 => Self::Extend(decode_instant(value)),
             1 => Self::Job(value as u64),
             2 => Self::Succeeded(value as u64),
             3 => Self::Exit,
@@ -115,6 +111,7 @@ fn encode_input(at: Instant, input: Input) -> (u8, u128) {
         Input::SignalLeftovers(signal, Cause::Lease) => (20, signal as u64),
         Input::SignalLeftovers(signal, Cause::Request) => (21, signal as u64),
         Input::OwnGroup(exists) => (22, exists.into()),
+        Input::Renewed(until) => (23, until.since_origin().as_nanos() as u64),
     };
     (tag, (at.since_origin().as_nanos() << u64::BITS) | u128::from(value))
 }
@@ -137,6 +134,7 @@ fn decode_input(tag: u8, value: u64) -> Option<Input> {
         20 => Input::SignalLeftovers(signal, Cause::Lease),
         21 => Input::SignalLeftovers(signal, Cause::Request),
         22 => Input::OwnGroup(value != 0),
+        23 => Input::Renewed(decode_instant(value.into())),
         _ => return None,
     })
 }
@@ -162,6 +160,7 @@ mod tests {
             Input::Request(ExitRequest { signal: Signal::SIGTERM, at: Moment(1 << 58) }),
             Input::Interrupt,
             Input::Hangup,
+            Input::Renewed(at + time),
             Input::Stop,
             Input::RunKilled,
             Input::OwnGroup(false),

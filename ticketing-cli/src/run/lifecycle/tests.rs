@@ -1,9 +1,11 @@
+use std::assert_matches;
+use std::collections::BTreeSet;
 use std::os::unix::process::ExitStatusExt as _;
 
 use nix::sys::signal::Signal;
 
 use super::Cause::{Lease, Request, Timeout};
-use super::Input::{Hangup, Interrupt, RunKilled, SignalCommand, SignalLeftovers, Stop};
+use super::Input::{Hangup, Interrupt, OwnGroup, Renewed, RunKilled, SignalCommand, SignalLeftovers, Stop};
 use super::State::{Complete, Exited, Failed, Incomplete, Interrupted, Running, Terminated, Waiting};
 use super::StopSignal::{Kill, Term};
 use super::{Deadlines, Duration, ExitRequest, ExitStatus, Input, Instant, LeftoverRule, Lifecycle};
@@ -26,7 +28,7 @@ fn at(seconds: u64) -> Instant {
 fn after(term_at: u64, grace: u64, inputs: &[Input]) -> Lifecycle {
     let lease =
         Deadlines { term_at: at(term_at), kill_at: at(term_at + grace), grace: Duration::from_secs(grace) };
-    let mut lifecycle = Lifecycle::new(lease);
+    let mut lifecycle = Lifecycle::new(lease, lease.kill_at);
     for &input in inputs {
         lifecycle.handle_input(at(0), input);
     }
@@ -97,6 +99,10 @@ fn the_inputs_and_the_lease_decide_when_and_why_processes_are_stopped() {
         (100, 3, &[exit(0), HELPERS], &[2, 5], Complete),
         (1, 3, &[exit(0), HELPERS], &[1, 4], Complete),
         (100, 3, &[exit(0), HELPERS, RunKilled], &[2, 5], Complete),
+        (100, 3, &[Renewed(at(153))], &[150, 153], Terminated),
+        (100, 3, &[Renewed(at(153)), Renewed(at(120)), Renewed(at(153))], &[150, 153], Terminated),
+        (100, 3, &[Stop, Renewed(at(153))], &[0, 3], Terminated),
+        (20, 3, &[exit(0), WORK, Renewed(at(153))], &[30, 33], Incomplete(Timeout)),
         // `run` is suspended or killed before it has seen the exit.
         (100, 3, &[exit(0)], &[100, 103], Incomplete(Lease)),
         (100, 3, &[exit(0), RunKilled], &[0, 3], Incomplete(Lease)),
@@ -128,6 +134,109 @@ fn the_supervisors_agree_if_their_inputs_cross() {
             assert_eq!(after(100, 3, &inputs).state(), state, "{inputs:?}");
         }
     }
+}
+
+/// Returns the inputs that `run` and the guard can each send after both have seen `history`.
+fn possible_inputs(history: &[Input]) -> (Vec<Input>, Vec<Input>) {
+    let lifecycle = after(100, 3, history);
+    let mut run = vec![Renewed(at(153)), Stop];
+    let mut guard = Vec::new();
+    let mut either = Vec::new();
+    if lifecycle.status().is_none() {
+        run.push(Hangup);
+        guard.extend([OwnGroup(true), exit(0), exit(3)]);
+        either.extend([SIGTERM, SignalCommand(Term), SignalCommand(Kill)]);
+    } else {
+        guard.push(OwnGroup(false));
+        for signal in [Term, Kill] {
+            either.extend([SignalLeftovers(signal, Timeout), SignalLeftovers(signal, Lease)]);
+        }
+        if !history.iter().any(|input| matches!(input, Input::WindDown(_))) {
+            run.extend([WORK, HELPERS]);
+        }
+    }
+    match lifecycle.state() {
+        Exited => run.push(Interrupt),
+        Waiting => either.push(Interrupt),
+        _ => {}
+    }
+    run.extend(&either);
+    guard.extend(&either);
+    (run, guard)
+}
+
+/// Returns every possible sequence of at most `len` inputs.
+fn histories(len: usize) -> Vec<Vec<Input>> {
+    let mut all = vec![Vec::new()];
+    if len > 0 {
+        for history in histories(len - 1) {
+            let (run, guard) = possible_inputs(&history);
+            all.extend(run.into_iter().chain(guard).map(|input| [&history[..], &[input]].concat()));
+        }
+    }
+    all
+}
+
+const fn kind(input: Input) -> &'static str {
+    match input {
+        Input::Request(_) => "Request",
+        Interrupt => "Interrupt",
+        Hangup => "Hangup",
+        Renewed(_) => "Renewed",
+        Stop => "Stop",
+        RunKilled => "RunKilled",
+        OwnGroup(_) => "OwnGroup",
+        Input::Exited(_) => "Exited",
+        Input::WindDown(_) => "WindDown",
+        SignalCommand(_) => "SignalCommand",
+        SignalLeftovers(..) => "SignalLeftovers",
+    }
+}
+
+#[test]
+fn only_the_listed_pairs_of_crossing_inputs_depend_on_their_order() {
+    // The input of `run`, that of the guard, and what their order changes.
+    let exceptions = BTreeSet::from([
+        // The first input is the reason for the failure. Before the wind-down, an interrupt also ends the success.
+        ("Interrupt", "SignalLeftovers", "state"),
+        ("Interrupt", "SignalLeftovers", "signal times"),
+        ("SignalLeftovers", "Interrupt", "state"),
+        ("SignalLeftovers", "SignalLeftovers", "state"),
+        // Work that has already been signalled gets no more time.
+        ("WindDown", "SignalLeftovers", "signal times"),
+    ]);
+    let mut found = BTreeSet::new();
+    for history in histories(3) {
+        let (run, guard) = possible_inputs(&history);
+        for (&ours, &theirs) in run.iter().flat_map(|ours| guard.iter().map(move |theirs| (ours, theirs))) {
+            let mut one = after(100, 3, &[&history[..], &[ours, theirs]].concat());
+            let mut other = after(100, 3, &[&history[..], &[theirs, ours]].concat());
+            if one.state() != other.state() {
+                found.insert((kind(ours), kind(theirs), "state"));
+                // The supervisors never disagree on whether the work has failed.
+                for state in [one.state(), other.state()] {
+                    assert_matches!(state, Interrupted | Incomplete(_), "{history:?} {ours:?} {theirs:?}");
+                }
+            }
+            if signal_times(&mut one) != signal_times(&mut other) {
+                found.insert((kind(ours), kind(theirs), "signal times"));
+            }
+        }
+    }
+    assert_eq!(found, exceptions);
+}
+
+#[test]
+fn a_renewal_is_passed_on_only_if_it_can_postpone_the_signals() {
+    let mut lifecycle = after(100, 3, &[]);
+    assert_eq!(lifecycle.renewal(at(103)), None);
+    assert_eq!(lifecycle.renewal(at(104)), Some(Renewed(at(104))));
+    assert_eq!(lifecycle.poll_signal(at(100)), Some(Term));
+    assert_eq!(lifecycle.renewal(at(104)), None);
+    // A renewal that crossed the signal still tells the guard how long it may try to release the lock.
+    lifecycle.handle_input(at(100), Renewed(at(153)));
+    assert_eq!(lifecycle.valid_until(), at(153));
+    assert_eq!(lifecycle.poll_signal(at(103)), Some(Kill));
 }
 
 #[test]

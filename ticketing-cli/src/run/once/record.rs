@@ -1,6 +1,5 @@
 //! Tells a job's scope how the command ended, and prints what it recorded (`SC-7`, `SC-8`).
 
-use std::convert::Infallible;
 use std::future::pending;
 use std::os::unix::process::ExitStatusExt as _;
 use std::process::ExitStatus;
@@ -97,7 +96,7 @@ impl Run<'_> {
             }
             Some(ScopeOutcome::Unrecorded(None)) => fields.result = Some(JobResult::Unrecorded),
             Some(outcome @ ScopeOutcome::Unrecorded(_)) => {
-                let error = job.planned.job.error::<Infallible>(self.request.key(), &outcome);
+                let error = job.planned.job.error::<!>(self.request.key(), &outcome);
                 error.inspect(|error| self.warn(&error.to_string()));
                 fields.result = Some(JobResult::Unrecorded);
             }
@@ -121,7 +120,7 @@ impl Run<'_> {
         held: &Held,
         job: Option<&mut JobRun<'_>>,
         lease_stop: &Notify,
-    ) -> Infallible {
+    ) -> ! {
         if let Some(job) = job.filter(|_| self.plan.max_hold.is_some()) {
             // The time alone does not show a failure, because the command may have exited by itself.
             lease_stop.notified().await;
