@@ -239,6 +239,7 @@ fn panic_text(panic: &(dyn Any + Send)) -> &str {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
     use std::sync::atomic::AtomicU64;
 
     use super::*;
@@ -275,9 +276,9 @@ mod tests {
         assert_eq!(ids, ["a/passes", "a/fails", "a/not-run", "a/panics"]);
         assert_eq!(reports[0].outcome, Outcome::Passed);
         assert_eq!(reports[0].transcript[0].meaning, "seen");
-        assert!(matches!(&reports[1].outcome, Outcome::Failed(failure) if failure.got == "this"));
+        assert_matches!(&reports[1].outcome, Outcome::Failed(failure) if failure.got == "this");
         assert_eq!(reports[2].outcome, Outcome::NotRun("no limits".to_owned()));
-        assert!(matches!(&reports[3].outcome, Outcome::Failed(f) if f.got == "the case panicked: oh no"));
+        assert_matches!(&reports[3].outcome, Outcome::Failed(f) if f.got == "the case panicked: oh no");
     }
 
     /// U03
@@ -289,7 +290,7 @@ mod tests {
             }
         })];
         let reports = run(jobs, Schedule { limit: Duration::from_millis(50), ..SCHEDULE });
-        assert!(matches!(&reports[0].outcome, Outcome::Failed(f) if f.got.contains("timed out")));
+        assert_matches!(&reports[0].outcome, Outcome::Failed(f) if f.got.contains("timed out"));
     }
 
     #[test]
@@ -306,7 +307,7 @@ mod tests {
         let jobs =
             vec![sleeper(Pace::Quick, Duration::from_secs(30)), sleeper(Pace::Last, schedule.limit * 10)];
         let reports = run(jobs, schedule);
-        assert!(matches!(reports[0].outcome, Outcome::Failed(_)));
+        assert_matches!(reports[0].outcome, Outcome::Failed(_));
         assert_eq!(reports[1].outcome, Outcome::Passed);
     }
 
@@ -316,10 +317,10 @@ mod tests {
         let late = || vec![job("a/late", |_, _| Err(Stop::late("after 9 s", "after 5 s")))];
         // With zero tolerance, the machine always counts as overloaded.
         let reports = run(late(), Schedule { tolerance: Duration::ZERO, ..SCHEDULE });
-        assert!(matches!(reports[0].outcome, Outcome::Inconclusive(_)));
+        assert_matches!(reports[0].outcome, Outcome::Inconclusive(_));
         // With a huge tolerance, the machine never counts as overloaded.
         let reports = run(late(), Schedule { tolerance: Duration::from_secs(100_000), ..SCHEDULE });
-        assert!(matches!(reports[0].outcome, Outcome::Failed(_)));
+        assert_matches!(reports[0].outcome, Outcome::Failed(_));
     }
 
     /// U06
@@ -332,7 +333,7 @@ mod tests {
             Err(Stop::disturbed("3 s", "1 s"))
         };
         let reports = run(vec![job("a/disturbed", disturbed)], SCHEDULE);
-        assert!(matches!(reports[0].outcome, Outcome::Inconclusive(_)));
+        assert_matches!(reports[0].outcome, Outcome::Inconclusive(_));
         assert_eq!(attempt.load(Ordering::Relaxed), 1 + MAX_RETRIES);
     }
 
@@ -346,9 +347,9 @@ mod tests {
             run(vec![job("a/final", stops_once)], Schedule { tolerance, ..SCHEDULE }).remove(0).outcome
         };
         let [overloaded, idle] = [Duration::ZERO, Duration::from_secs(100_000)];
-        assert!(matches!(outcome(Stop::disturbed("3 s", "1 s"), idle), Outcome::Inconclusive(_)));
-        assert!(matches!(outcome(Stop::late("9 s", "5 s"), overloaded), Outcome::Inconclusive(_)));
-        assert!(matches!(outcome(Stop::late("9 s", "5 s"), idle), Outcome::Failed(_)));
+        assert_matches!(outcome(Stop::disturbed("3 s", "1 s"), idle), Outcome::Inconclusive(_));
+        assert_matches!(outcome(Stop::late("9 s", "5 s"), overloaded), Outcome::Inconclusive(_));
+        assert_matches!(outcome(Stop::late("9 s", "5 s"), idle), Outcome::Failed(_));
     }
 
     #[test]
@@ -370,7 +371,7 @@ mod tests {
         };
         let overloaded = Schedule { tolerance: Duration::ZERO, ..SCHEDULE };
         let reports = run(vec![job("a/fails-once", fails_once)], overloaded);
-        assert!(matches!(reports[0].outcome, Outcome::Failed(_)));
+        assert_matches!(reports[0].outcome, Outcome::Failed(_));
         assert_eq!(reports[0].retries().count(), 0);
     }
 

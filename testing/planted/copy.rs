@@ -79,7 +79,7 @@ fn root(copy: &Path) -> String {
     let root = fs::read_to_string(copy.join("lib.rs")).expect("the crate has a root");
     let mut included = String::new();
     for line in root.lines().filter(|line| !line.starts_with("//!") && !line.starts_with("#![")) {
-        let name = line.strip_prefix("pub ").unwrap_or(line).strip_prefix("mod ");
+        let name = line.trim_prefix("pub ").strip_prefix("mod ");
         if let Some(name) = name.and_then(|name| name.strip_suffix(';')) {
             // A module with `#[path]` looks for its submodules beside its file, as `mod.rs` does.
             let (flat, file) = (copy.join(format!("{name}.rs")), copy.join(name).join("mod.rs"));

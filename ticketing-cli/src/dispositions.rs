@@ -5,7 +5,6 @@
 //! ignored. This module therefore records the inherited dispositions before `main`, forces `fork`, and calls
 //! `exec` directly.
 
-use std::convert::Infallible;
 use std::env;
 use std::ffi::{CString, OsString};
 use std::io;
@@ -77,7 +76,7 @@ pub(crate) fn become_command(
     command: Vec<OsString>,
     variables: impl Iterator<Item = (&'static str, OsString)>,
     is_pipe_ignored: bool,
-) -> io::Result<Infallible> {
+) -> io::Result<!> {
     for (name, value) in variables {
         // SAFETY: no other thread exists that could read the environment.
         unsafe { env::set_var(name, value) };

@@ -51,9 +51,7 @@ pub(crate) const WRONG_SECRET: &str =
 /// Returns a suffix for an authentication error that names a likely mistake in the secret, or an empty
 /// string.
 pub(crate) fn secret_advice(secret: &Secret) -> String {
-    secret_hint(secret)
-        .map(|hint| format!("; the secret {hint}, which counts as part of it"))
-        .unwrap_or_default()
+    secret_hint(secret).map_or_default(|hint| format!("; the secret {hint}, which counts as part of it"))
 }
 
 /// Prints a message to stderr, ignoring write errors.

@@ -86,7 +86,7 @@ async fn serve_until_shutdown(mut config: Config, args: &ServeArgs, log: &LogHan
     let server = Arc::new(server);
     // Never drop the server: that would wait for it to stop, and a second signal must exit immediately.
     mem::forget(Arc::clone(&server));
-    let http = server.http_addr().map(|address| format!(", {address} (http)")).unwrap_or_default();
+    let http = server.http_addr().map_or_default(|address| format!(", {address} (http)"));
     let ready = ready_line("ticketing", server.addrs(), server.other_addrs()) + &http;
 
     let manager = Manager::find();

@@ -517,8 +517,8 @@ fn resolve(directory: &Path, key: &str, path: &Path) -> Result<PathBuf, ClusterC
 
 fn secret(path: &Path) -> Result<Secret, ClusterConfigError> {
     let bytes = read_file(path, MAX_CONFIG_FILE).map_err(unreadable(path))?;
-    let secret = bytes.strip_suffix(b"\n").unwrap_or(&bytes);
-    let secret = secret.strip_suffix(b"\r").unwrap_or(secret);
+    let secret = bytes.trim_suffix(b"\n");
+    let secret = secret.trim_suffix(b"\r");
     check_secret(secret, &format!("the secret in {}", path.display()))?;
     Ok(Secret::new(secret))
 }

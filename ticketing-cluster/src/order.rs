@@ -44,7 +44,7 @@ pub enum Order {
 #[non_exhaustive]
 pub enum MembersError {
     /// This node is not the leader.
-    #[error("this node is not the leader{}", .leader.as_ref().map(|leader| format!("; the leader's client address is {leader}")).unwrap_or_default())]
+    #[error("this node is not the leader{}", .leader.as_ref().map_or_default(|leader| format!("; the leader's client address is {leader}")))]
     NotLeading {
         /// The leader's client address, if known.
         leader: Option<String>,

@@ -23,49 +23,35 @@ pub fn now() -> Instant {
     if cfg!(all(test, loom)) {
         return Instant::ORIGIN;
     }
-    system::now()
+    Instant::from_origin(since_origin())
 }
 
-#[cfg(any(target_os = "linux", target_os = "android"))]
-mod system {
-    use std::time::Duration;
-
-    use rustix::time::{ClockId, clock_gettime};
-    use ticketing_proto::time::Instant;
-
-    pub(super) fn now() -> Instant {
-        // The conversion fails only for a negative time, which this clock never returns.
-        Instant::from_origin(Duration::try_from(clock_gettime(ClockId::Boottime)).unwrap_or_default())
+cfg_select! {
+    any(target_os = "linux", target_os = "android") => {
+        fn since_origin() -> Duration {
+            let time = rustix::time::clock_gettime(rustix::time::ClockId::Boottime);
+            // The conversion fails only for a negative time, which this clock never returns.
+            Duration::try_from(time).unwrap_or_default()
+        }
     }
-}
-
-/// Apple's `CLOCK_MONOTONIC` is the wall clock less the boot time. It can step backwards, which would lengthen a lease.
-#[cfg(target_vendor = "apple")]
-mod system {
-    use std::time::Duration;
-
-    use ticketing_proto::time::Instant;
-
-    pub(super) fn now() -> Instant {
-        let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };
-        // SAFETY: `time` is valid for writes.
-        #[expect(unsafe_code, reason = "rustix offers CLOCK_MONOTONIC_RAW only on Linux")]
-        let status = unsafe { libc::clock_gettime(libc::CLOCK_MONOTONIC_RAW, &raw mut time) };
-        assert_eq!(status, 0, "every supported Apple system has CLOCK_MONOTONIC_RAW");
-        let nanos = u32::try_from(time.tv_nsec).unwrap_or_default();
-        Instant::from_origin(Duration::new(u64::try_from(time.tv_sec).unwrap_or_default(), nanos))
+    target_vendor = "apple" => {
+        /// Apple's `CLOCK_MONOTONIC` is the wall clock less the boot time. It can step backwards, which would lengthen
+        /// a lease.
+        fn since_origin() -> Duration {
+            let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };
+            // SAFETY: `time` is valid for writes.
+            #[expect(unsafe_code, reason = "rustix offers CLOCK_MONOTONIC_RAW only on Linux")]
+            let status = unsafe { libc::clock_gettime(libc::CLOCK_MONOTONIC_RAW, &raw mut time) };
+            assert_eq!(status, 0, "every supported Apple system has CLOCK_MONOTONIC_RAW");
+            let nanos = u32::try_from(time.tv_nsec).unwrap_or_default();
+            Duration::new(u64::try_from(time.tv_sec).unwrap_or_default(), nanos)
+        }
     }
-}
-
-#[cfg(not(any(target_os = "linux", target_os = "android", target_vendor = "apple")))]
-mod system {
-    use std::sync::OnceLock;
-
-    use ticketing_proto::time::Instant;
-
-    pub(super) fn now() -> Instant {
-        static ORIGIN: OnceLock<std::time::Instant> = OnceLock::new();
-        Instant::from_origin(ORIGIN.get_or_init(std::time::Instant::now).elapsed())
+    _ => {
+        fn since_origin() -> Duration {
+            static ORIGIN: std::sync::OnceLock<std::time::Instant> = std::sync::OnceLock::new();
+            ORIGIN.get_or_init(std::time::Instant::now).elapsed()
+        }
     }
 }
 

@@ -4,8 +4,6 @@ use std::io::{self, Read as _};
 use std::net::{SocketAddr, TcpListener};
 use std::time::Duration;
 
-#[cfg(any(target_os = "linux", target_os = "android"))]
-use rustix::ioctl::{Getter, Opcode};
 use socket2::{Domain, Protocol, SockRef, Socket, TcpKeepalive, Type};
 use ticketing_proto::limits::{MAX_BATCH, MAX_OWED, MAX_UNSENT, READ_BUFFER_LEN, SILENT_WAITER_TIMEOUT};
 
@@ -120,34 +118,34 @@ impl Writer {
         is_followed: bool,
     ) -> io::Result<usize> {
         let socket = stream.into();
-        #[cfg(any(target_os = "linux", target_os = "android"))]
-        {
-            use rustix::event::{PollFd, PollFlags, Timespec, poll};
-            use rustix::net::{SendFlags, send};
-            if self.unpolled + bytes.len() > MAX_UNPOLLED {
-                self.flush(&*socket)?;
-                let mut fds = [PollFd::new(&*socket, PollFlags::OUT)];
-                let no_wait = Timespec { tv_sec: 0, tv_nsec: 0 };
-                // A poll that finds the socket full also makes the kernel raise an event when it becomes
-                // writable.
-                if rustix::io::retry_on_intr(|| poll(&mut fds, Some(&no_wait)))? == 0 {
-                    return Err(io::ErrorKind::WouldBlock.into());
+        cfg_select! {
+            any(target_os = "linux", target_os = "android") => {
+                use rustix::event::{PollFd, PollFlags, Timespec, poll};
+                use rustix::net::{SendFlags, send};
+                if self.unpolled + bytes.len() > MAX_UNPOLLED {
+                    self.flush(&*socket)?;
+                    let mut fds = [PollFd::new(&*socket, PollFlags::OUT)];
+                    let no_wait = Timespec { tv_sec: 0, tv_nsec: 0 };
+                    // A poll that finds the socket full also makes the kernel raise an event when it becomes
+                    // writable.
+                    if rustix::io::retry_on_intr(|| poll(&mut fds, Some(&no_wait)))? == 0 {
+                        return Err(io::ErrorKind::WouldBlock.into());
+                    }
+                    self.unpolled = 0;
                 }
-                self.unpolled = 0;
+                // Do not hold data back if the next write will poll, because the data would have to be flushed
+                // first.
+                let cork = is_followed && self.unpolled + 2 * bytes.len() <= MAX_UNPOLLED;
+                let flags = if cork { SendFlags::NOSIGNAL | SendFlags::MORE } else { SendFlags::NOSIGNAL };
+                let written = send(&*socket, bytes, flags)?;
+                self.unpolled += written;
+                self.is_corked = cork;
+                Ok(written)
             }
-            // Do not hold data back if the next write will poll, because the data would have to be flushed
-            // first.
-            let cork = is_followed && self.unpolled + 2 * bytes.len() <= MAX_UNPOLLED;
-            let flags = if cork { SendFlags::NOSIGNAL | SendFlags::MORE } else { SendFlags::NOSIGNAL };
-            let written = send(&*socket, bytes, flags)?;
-            self.unpolled += written;
-            self.is_corked = cork;
-            Ok(written)
-        }
-        #[cfg(not(any(target_os = "linux", target_os = "android")))]
-        {
-            let _ = is_followed;
-            socket.send(bytes)
+            _ => {
+                let _ = is_followed;
+                socket.send(bytes)
+            }
         }
     }
 
@@ -156,13 +154,17 @@ impl Writer {
     /// # Errors
     /// Returns the OS error.
     pub fn flush<'a>(&mut self, stream: impl Into<SockRef<'a>>) -> io::Result<()> {
-        #[cfg(any(target_os = "linux", target_os = "android"))]
-        if core::mem::take(&mut self.is_corked) {
-            // Setting `TCP_NODELAY` again flushes the pending segment.
-            stream.into().set_tcp_nodelay(true)?;
+        cfg_select! {
+            any(target_os = "linux", target_os = "android") => {
+                if core::mem::take(&mut self.is_corked) {
+                    // Setting `TCP_NODELAY` again flushes the pending segment.
+                    stream.into().set_tcp_nodelay(true)?;
+                }
+            }
+            _ => {
+                drop(stream);
+            }
         }
-        #[cfg(not(any(target_os = "linux", target_os = "android")))]
-        drop(stream);
         Ok(())
     }
 }
@@ -189,20 +191,21 @@ pub fn read_now<'a>(stream: impl Into<SockRef<'a>>, buf: &mut [u8]) -> io::Resul
 #[must_use]
 pub fn unacknowledged<'a>(stream: impl Into<SockRef<'a>>) -> Option<usize> {
     let socket = stream.into();
-    #[cfg(any(target_os = "linux", target_os = "android"))]
-    {
-        #[expect(unsafe_code, reason = "no safe API exposes TIOCOUTQ")]
-        // SAFETY: TIOCOUTQ, which is called SIOCOUTQ for sockets, writes one int and does nothing else.
-        let count = unsafe {
-            let getter = Getter::<{ libc::TIOCOUTQ as Opcode }, libc::c_int>::new();
-            rustix::ioctl::ioctl(&*socket, getter)
-        };
-        count.ok().and_then(|count| count.try_into().ok())
-    }
-    #[cfg(not(any(target_os = "linux", target_os = "android")))]
-    {
-        let _ = socket;
-        None
+    cfg_select! {
+        any(target_os = "linux", target_os = "android") => {
+            use rustix::ioctl::{Getter, Opcode};
+            #[expect(unsafe_code, reason = "no safe API exposes TIOCOUTQ")]
+            // SAFETY: TIOCOUTQ, which is called SIOCOUTQ for sockets, writes one int and does nothing else.
+            let count = unsafe {
+                let getter = Getter::<{ libc::TIOCOUTQ as Opcode }, libc::c_int>::new();
+                rustix::ioctl::ioctl(&*socket, getter)
+            };
+            count.ok().and_then(|count| count.try_into().ok())
+        }
+        _ => {
+            let _ = socket;
+            None
+        }
     }
 }
 

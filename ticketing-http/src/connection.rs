@@ -2,7 +2,6 @@
 
 mod reader;
 
-use std::convert::Infallible;
 use std::future::{pending, poll_fn};
 use std::io;
 use std::net::SocketAddr;
@@ -159,7 +158,7 @@ async fn serve_http(
                 response
             };
             slot.set_idle();
-            Ok::<_, Infallible>(response)
+            Ok::<_, !>(response)
         }
     });
     let mut connection = pin!(

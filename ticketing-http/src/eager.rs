@@ -5,7 +5,7 @@
 
 use std::future::poll_fn;
 use std::mem;
-use std::ops::Deref;
+use std::mem::DropGuard;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Wake, Waker};
@@ -25,9 +25,6 @@ struct State {
     task: Waker,
 }
 
-/// Ends the future when it completes or panics, or when its task is dropped.
-struct EndOnDrop<E: Deref<Target = Eager>>(E);
-
 impl Eager {
     /// Returns the handle, and the task to spawn.
     pub(crate) fn new(
@@ -40,12 +37,11 @@ impl Eager {
             task: Waker::noop().clone(),
         };
         let eager = Arc::new(Self(Mutex::new(state)));
-        let owner = EndOnDrop(Arc::clone(&eager));
+        let owner = DropGuard::new(Arc::clone(&eager), |eager| eager.end());
         let task = poll_fn(move |cx| {
-            let EndOnDrop(eager) = &owner;
-            eager.lock().task.clone_from(cx.waker());
-            eager.run(|| ());
-            if eager.lock().has_ended { Poll::Ready(()) } else { Poll::Pending }
+            owner.lock().task.clone_from(cx.waker());
+            owner.run(|| ());
+            if owner.lock().has_ended { Poll::Ready(()) } else { Poll::Pending }
         });
         (eager, task)
     }
@@ -54,7 +50,7 @@ impl Eager {
     pub(crate) fn run<R>(self: &Arc<Self>, wake: impl FnOnce() -> R) -> R {
         let future = self.lock().future.take();
         let Some(mut future) = future else { return wake() };
-        let end = EndOnDrop(&**self);
+        let end = DropGuard::new(self, |eager| eager.end());
         let result = wake();
         let waker = Waker::from(Arc::clone(self));
         for polls in 0.. {
@@ -64,7 +60,7 @@ impl Eager {
             }
             if polls == MAX_POLLS || !mem::take(&mut state.is_woken) {
                 state.future = Some(future);
-                mem::forget(end);
+                DropGuard::dismiss(end);
                 if state.is_woken {
                     wake_task(state);
                 }
@@ -76,6 +72,15 @@ impl Eager {
             }
         }
         result
+    }
+
+    /// Ends the future when it completes or panics, or when its task is dropped.
+    fn end(&self) {
+        let mut state = self.lock();
+        state.has_ended = true;
+        // The future's destructor may wake it, so it must run after the unlock.
+        let _future = state.future.take();
+        wake_task(state);
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
@@ -93,16 +98,6 @@ impl Wake for Eager {
         if !mem::replace(&mut state.is_woken, true) && state.future.is_some() {
             wake_task(state);
         }
-    }
-}
-
-impl<E: Deref<Target = Eager>> Drop for EndOnDrop<E> {
-    fn drop(&mut self) {
-        let mut state = self.0.lock();
-        state.has_ended = true;
-        // The future's destructor may wake it, so it must run after the unlock.
-        let _future = state.future.take();
-        wake_task(state);
     }
 }
 

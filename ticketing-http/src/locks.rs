@@ -138,7 +138,7 @@ fn admit_wait(request: &Request, slot: Option<&Slot>) -> Result<(), Problem> {
 }
 
 fn authorize(request: &Request, credential: &Credential) -> Result<(), Problem> {
-    if request.is_allowed_by(credential) { Ok(()) } else { Err(Problem::forbidden().by_gateway()) }
+    request.is_allowed_by(credential).ok_or_else(|| Problem::forbidden().by_gateway())
 }
 
 fn random_bytes() -> Result<[u8; 16], Problem> {

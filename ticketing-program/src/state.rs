@@ -59,15 +59,14 @@ mod store;
 pub(crate) mod volatile;
 
 use std::fmt;
-use std::fs::{self, DirBuilder, File};
+use std::fs::{self, DirBuilder, File, TryLockError};
 use std::io::{self, Read as _};
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use rustix::fs::{Access, FlockOperation, access, flock};
-use rustix::io::Errno;
+use rustix::fs::{Access, access};
 use ticketing_host::owner::{inherit_owner, open, open_with};
 use ticketing_host::server::StateStore;
 use ticketing_proto::id::Token;
@@ -392,9 +391,9 @@ fn lock(path: &Path) -> Result<File, Failure> {
     let lock = open_with(File::options().write(true).create(true), &file);
     let lock = lock.map_err(|error| unwritable_lock(path, &error))?;
     inherit_owner(&file);
-    match flock(&lock, FlockOperation::NonBlockingLockExclusive) {
+    match lock.try_lock() {
         Ok(()) => Ok(lock),
-        Err(Errno::WOULDBLOCK) => {
+        Err(TryLockError::WouldBlock) => {
             let shown = path.display();
             Err(Failure::new(
                 SYSTEM,
@@ -403,7 +402,7 @@ fn lock(path: &Path) -> Result<File, Failure> {
                 ),
             ))
         }
-        Err(errno) => Err(unusable(path, "cannot be locked", &errno)),
+        Err(TryLockError::Error(error)) => Err(unusable(path, "cannot be locked", &error)),
     }
 }
 

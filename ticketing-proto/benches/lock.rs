@@ -6,6 +6,7 @@
 //! granting the next waiter at any queue length. A std `HashMap` with inline keys is the baseline for
 //! comparing machines.
 
+use std::assert_matches;
 use std::collections::HashMap;
 use std::hash::{Hash, Hasher};
 use std::hint::black_box;
@@ -208,7 +209,7 @@ fn timers() {
             for (number, key) in keys.iter().enumerate() {
                 let lease = lease.map_or(30, |lease| lease(number));
                 let outcome = acquire(&mut table, 0, 0, lease, key.as_key_ref());
-                assert!(matches!(outcome, Some(Outcome::Granted(_))));
+                assert_matches!(outcome, Some(Outcome::Granted(_)));
             }
             holds.add(expire_all(&mut table), COUNT);
 
@@ -228,7 +229,7 @@ fn timers() {
 
 /// Expires all leases and waits, and returns the time taken.
 fn expire_all(table: &mut Table) -> Duration {
-    let end = NOW + Duration::from_secs(600);
+    let end = NOW + Duration::from_mins(10);
     let start = Clock::now();
     while table.poll_timeout().is_some_and(|timeout| timeout <= end) {
         table.handle_timeout(end);

@@ -3,6 +3,7 @@
 //! The goals are to expire all of them within 250 ms, and that no call takes more than 10 ms. Runs are
 //! deterministic, so each call's time is its minimum over several runs, which filters out other load.
 
+use std::assert_matches;
 use std::time::{Duration, Instant as Clock};
 
 use ticketing_proto::id::{ConnectionId, Token};
@@ -79,7 +80,7 @@ fn run(scenario: Scenario) -> Calls {
     };
     let mut now = Instant::ORIGIN;
     for number in 0..LEASES {
-        assert!(matches!(acquire(&mut table, now, number, 0).0, Some(Outcome::Granted(_))));
+        assert_matches!(acquire(&mut table, now, number, 0).0, Some(Outcome::Granted(_)));
         if scenario.waiter_each.is_some_and(|each| number % each == 0) {
             assert_eq!(acquire(&mut table, now, number, 255).0, None);
         }
@@ -88,7 +89,7 @@ fn run(scenario: Scenario) -> Calls {
 
     now = now + LEASE;
     let (outcome, first) = acquire(&mut table, now, LEASES, 0);
-    assert!(matches!(outcome, Some(Outcome::Granted(_))), "expired holds do not count towards the limit");
+    assert_matches!(outcome, Some(Outcome::Granted(_)), "expired holds do not count towards the limit");
     let left = 1 + scenario.waiter_each.map_or(0, |each| LEASES / each);
     let (mut durations, mut ending) = (vec![first], 0);
     // Only the sweep expires holds without waiters, so advance to its deadline.

@@ -103,7 +103,7 @@ mod tests {
         let mut histogram = Histogram::default();
         assert_eq!((histogram.count(), histogram.sum(), histogram.mean()), (0, 0.0, None));
         let ends: alloc::vec::Vec<f64> = histogram.buckets().filter_map(|(end, _)| end).collect();
-        assert!(ends.windows(2).all(|pair| pair[1] == 2.0 * pair[0]), "{ends:?}");
+        assert!(ends.array_windows().all(|&[end, next]| next == 2.0 * end), "{ends:?}");
         for nanos in [500_000_000, 1_500_000_000] {
             histogram.record(nanos);
         }

@@ -129,8 +129,7 @@ fn of_members(cluster: &Cluster) -> Vec<Finding> {
         let spare = working
             .count()
             .checked_sub(needed)
-            .map(|spare| format!(" The cluster now tolerates {}.", tolerance(spare)))
-            .unwrap_or_default();
+            .map_or_default(|spare| format!(" The cluster now tolerates {}.", tolerance(spare)));
         let replace = match there >= needed {
             true => format!(
                 " If its disk is lost:\n  \

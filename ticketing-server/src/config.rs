@@ -51,7 +51,7 @@ impl Config {
     ) -> Result<Self, Failure> {
         http::check(&http, &mut settings, membership.is_some())?;
         let file = membership.as_ref().and_then(Membership::file);
-        let peer_files = move || file.as_deref().map(ClusterConfig::files).unwrap_or_default();
+        let peer_files = move || file.as_deref().map_or_default(ClusterConfig::files);
         let watch = CredentialWatch::new(&settings.credentials, peer_files);
         let node = membership.map(|membership| NodeSetup::read(membership, &mut settings)).transpose()?;
         Ok(Self { settings, http, node, watch, worker_threads: None, file: None, read_again: None })

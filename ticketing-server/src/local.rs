@@ -27,7 +27,7 @@ impl Local {
             not_ready => return not_ready,
         }
         let is_ready = |node: &NodeHandle| node.status().is_some_and(|status| status.is_ready);
-        self.node.as_ref().is_none_or(is_ready).then_some(()).ok_or(NotReady::NoLeader)
+        self.node.as_ref().is_none_or(is_ready).ok_or(NotReady::NoLeader)
     }
 }
 

@@ -55,7 +55,7 @@ impl Restart {
         let other_files: Vec<PathBuf> = config.file.iter().chain(&cluster_file).cloned().collect();
         let credential_files = move || {
             let readable = cluster_file.as_deref().filter(|path| path.is_file());
-            let mut files = readable.map(ClusterConfig::files).unwrap_or_default();
+            let mut files = readable.map_or_default(ClusterConfig::files);
             // An edit of the cluster file, such as a new member, needs no reload.
             files.retain(|file| Some(file) != cluster_file.as_ref());
             [own_files.clone(), files].concat()

@@ -1,5 +1,6 @@
 //! The builder and the handle. The CLI's tests cover the options and the running server in depth.
 
+use std::assert_matches;
 use std::fs;
 use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpListener, TcpStream};
@@ -90,7 +91,7 @@ async fn drop_closes_connections_frees_the_ports_and_saves_the_holds() {
     for mut stream in idle {
         stream.set_read_timeout(Some(HANG)).unwrap();
         let closed = stream.read_to_end(&mut Vec::new()).map(drop).map_err(|error| error.kind());
-        assert!(matches!(closed, Ok(()) | Err(std::io::ErrorKind::ConnectionReset)), "{closed:?}");
+        assert_matches!(closed, Ok(()) | Err(std::io::ErrorKind::ConnectionReset));
     }
 }
 

@@ -6,7 +6,6 @@
 //! $ TICKETING_SECRET=... cargo run -p ticketing-tokio --example leader -- 127.0.0.1:5225 10.0.0.1:8080
 //! ```
 
-use std::convert::Infallible;
 use std::env;
 use std::error::Error;
 use std::time::Duration;
@@ -59,7 +58,7 @@ async fn campaign<F: Future<Output = ()>>(
     loop {
         let term = client.with_lock(&[KEY], &options, async |ticket| {
             lead(ticket.token()).await;
-            Ok::<_, Infallible>(())
+            Ok::<_, !>(())
         });
         let error = match term.await {
             Ok(()) => return Ok(()),

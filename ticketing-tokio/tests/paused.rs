@@ -10,7 +10,7 @@ use ticketing_tokio::runtime::Timer;
 use ticketing_tokio::{ClientBuilder, LockOptions, Secret, Server, ServerConfig, fresh_tokens};
 use tokio::time::{advance, sleep};
 
-const HOUR: Duration = Duration::from_secs(3600);
+const HOUR: Duration = Duration::from_hours(1);
 
 /// A caller that checks the real clock would otherwise set the timer again in a busy loop.
 #[tokio::test(start_paused = true)]

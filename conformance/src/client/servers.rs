@@ -363,7 +363,7 @@ fn receive_response(shared: &Shared, peer: Peer, at: Instant, line: Vec<u8>) -> 
     let nonce = {
         let state = shared.lock();
         let connection = state.connections.iter().find(|it| it.peer == peer);
-        connection.map(|connection| connection.nonce.clone()).unwrap_or_default()
+        connection.map_or_default(|connection| connection.nonce.clone())
     };
     let space = line.iter().position(|&byte| byte == b' ').filter(|_| extended::offered(&nonce) != 0);
     let response = &line[..space.unwrap_or(line.len())];

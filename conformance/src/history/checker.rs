@@ -118,7 +118,7 @@ pub fn check(history: &[Operation]) -> Result<Summary, Violation> {
     }
     for late in history.iter().filter(|operation| operation.outcome == Outcome::TimedOut) {
         let may_be_held = unknown.get(&*late.key).is_some_and(|unknown| unknown.began <= late.ended);
-        let of_key = holds.get(&*late.key).map_or(&[][..], Vec::as_slice);
+        let of_key = holds.get(&*late.key).map_or_default(Vec::as_slice);
         // A key's holds do not overlap, so only the last one that began by then matters.
         let begun = of_key.partition_point(|hold| hold.grant.at <= late.ended);
         let is_held = begun > 0 && of_key[begun - 1].latest_end >= late.began;

@@ -213,7 +213,7 @@ pub(crate) fn read(path: &Path) -> Result<Vec<u8>> {
 /// Like [`read`], but skips a UTF-8 byte order mark.
 pub(crate) fn read_without_bom(path: &Path) -> Result<Vec<u8>> {
     let bytes = read(path)?;
-    Ok(bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&bytes).to_vec())
+    Ok(bytes.trim_prefix("\u{feff}".as_bytes()).to_vec())
 }
 
 fn read_text(path: &Path) -> Result<String> {

@@ -42,7 +42,7 @@ fn complete(mut shell: Command, command: &str, advice: &str) -> io::Result<()> {
     output.rewind()?;
     output.read_to_end(&mut printed)?;
     let printed = String::from_utf8_lossy(&printed);
-    let last_line = printed.trim_end().lines().last().map(|line| format!(": {line}")).unwrap_or_default();
+    let last_line = printed.trim_end().lines().last().map_or_default(|line| format!(": {line}"));
     Err(io::Error::other(format!("`{command}`: {cause}{last_line}")))
 }
 

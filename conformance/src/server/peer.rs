@@ -3,7 +3,6 @@
 mod raw;
 
 use std::collections::VecDeque;
-use std::convert::Infallible;
 use std::io::{self, Read, Write};
 use std::net::Shutdown;
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
@@ -62,7 +61,7 @@ pub(crate) struct Peer {
     /// How the stream ended, or `None` while it is open.
     closed: Option<Received>,
     last_at: Instant,
-    threads: [Receiver<Infallible>; 2],
+    threads: [Receiver<!>; 2],
     hooks: CloseHooks,
     admissions: Admissions,
     /// Counts this connection as open, once the server has greeted it.

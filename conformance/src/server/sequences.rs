@@ -155,7 +155,7 @@ impl Campaign {
         }
         context.transcript().replace_with(&best.transcript);
         let seed = context.settings().seed;
-        let remark = remark.map(|remark| format!("; {remark}")).unwrap_or_default();
+        let remark = remark.map_or_default(|remark| format!("; {remark}"));
         let summary = format!("{} of {steps} generated steps, seed {seed}{remark}", best.steps.len());
         if let Stop::Failed(failure) | Stop::Late(failure) = &mut best.stop {
             failure.got = format!("{} (after {summary})", failure.got);

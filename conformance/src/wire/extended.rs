@@ -212,7 +212,7 @@ impl Blocker {
             &self.holds.to_be_bytes(),
             &self.waiters.to_be_bytes(),
             &[self.flags],
-            &self.holder.as_ref().map(Holder::encode).unwrap_or_default(),
+            &self.holder.as_ref().map_or_default(Holder::encode),
         ]
         .concat()
     }

@@ -206,14 +206,14 @@ mod tests {
         let lines: Vec<_> = session.split("```").nth(1).unwrap().lines().collect();
         let nonce = lines[2].strip_prefix("S→C1  sha256 ").unwrap();
         assert_eq!(lines[3], format!("C1→S  {} AB", crate::wire::response(b"secret", nonce.as_bytes())));
-        let frames: Vec<_> = lines[4..].windows(2).filter(|pair| pair[0].contains('→')).collect();
+        let frames: Vec<_> = lines[4..].array_windows().filter(|[line, _]| line.contains('→')).collect();
         assert!(!frames.is_empty());
-        for pair in frames {
-            let (direction, digits) = pair[0].split_once(' ').unwrap();
+        for [line, description] in frames {
+            let (direction, digits) = line.split_once(' ').unwrap();
             let layouts = if direction.starts_with('S') { &EXTENDED_REPLIES } else { &EXTENDED_REQUESTS };
             let (frame, _) = Frame::decode(&bytes(digits)).unwrap();
             assert_eq!(frame.encode(), bytes(digits));
-            assert_eq!(layouts.describe(&frame), pair[1].trim());
+            assert_eq!(layouts.describe(&frame), description.trim());
         }
     }
 

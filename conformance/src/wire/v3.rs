@@ -81,7 +81,7 @@ impl Frame {
 
     pub(super) fn body(&self) -> Vec<u8> {
         let id = self.id.map(u64::to_be_bytes);
-        [id.as_ref().map_or(&[][..], |id| &id[..]), &self.fields].concat()
+        [id.as_ref().map_or_default(|id| &id[..]), &self.fields].concat()
     }
 
     /// Decodes the first frame in `bytes` and returns it with its length, or `None` if it is incomplete.

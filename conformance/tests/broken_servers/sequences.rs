@@ -1,5 +1,6 @@
 //! Generated sequences detect mutants without a case for each, and shrink their failures.
 
+use std::assert_matches;
 use std::io::{self, Read};
 use std::net::TcpStream;
 
@@ -99,7 +100,7 @@ fn leader_change_does_not_erase_the_violation_before_it() {
         })
     };
     let report = run(b"T");
-    assert!(matches!(report.cases[0].outcome, Outcome::Inconclusive(_)), "{report}");
+    assert_matches!(report.cases[0].outcome, Outcome::Inconclusive(_), "{report}");
     let report = run(b"A\0\0\0\0\0\0\0\x01");
     assert!(violates(&report, ""), "{report}");
 }

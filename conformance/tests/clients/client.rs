@@ -418,7 +418,7 @@ impl Client {
             if !self.tickets.contains_key(&token) && !self.is(Fault::ForgetsCancelledAcquires) {
                 self.queue_release(key, token, Some(granted_by), None);
             }
-            return if self.is(Fault::ForgetsCancelledAcquires) { Ok(()) } else { Err(ProtocolError) };
+            return self.is(Fault::ForgetsCancelledAcquires).ok_or(ProtocolError);
         };
         let acquire = &self.acquires[&owner];
         let now = Instant::now();

@@ -1,5 +1,6 @@
 //! Tests of how the suite reads a shim's response to `require`.
 
+use std::assert_matches;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
@@ -27,7 +28,7 @@ fn launcher(number: usize, fault: Fault, others: Fault) -> impl Launch {
 #[test]
 fn a_thread_that_exits_does_not_support_the_feature() {
     let report = suite("client/extension/base-server", || shim::launch(Fault::None)).run();
-    assert!(matches!(report.cases[0].outcome, Outcome::NotRun(_)), "{report}");
+    assert_matches!(report.cases[0].outcome, Outcome::NotRun(_), "{report}");
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! The measured paths. Each has a warm-up round, so that first-use allocations are not counted.
 
+use std::assert_matches;
 use std::hint::black_box;
 use std::time::Duration;
 
@@ -169,7 +170,7 @@ fn extended_connection(meter: &mut Meter) {
         let (mut decoder, mut replies) = (extended::Decoder::<FromServer>::new(), &server.out[..]);
         for _ in batch {
             let frame = decoder.next(&mut replies).ok().flatten().expect("each is answered");
-            assert!(matches!(extended::Reply::parse(frame), Ok(extended::Reply::Released { .. })));
+            assert_matches!(extended::Reply::parse(frame), Ok(extended::Reply::Released { .. }));
         }
     }
     meter.end("extended: a request over a connection, one of 64", 2 * ROUNDS);
@@ -182,10 +183,10 @@ fn extended_table(meter: &mut Meter) {
         meter.count_if(is_counted, || {
             for (number, key) in (HELD..).zip(keys.iter().map(Key::as_key_ref)) {
                 let token = token_of(acquire_extended(&mut table, number, key));
-                assert!(matches!(
+                assert_matches!(
                     execute(&mut table, &Operation::Release { token, key }),
                     Some(Status::Released)
-                ));
+                );
                 table.answered(1);
             }
         });
@@ -221,7 +222,7 @@ fn renewals(meter: &mut Meter) {
             for (number, key) in keys.iter().map(Key::as_key_ref).enumerate() {
                 let renew =
                     Operation::Renew { request: request_id(number), token: number as u64 + 1, lease, key };
-                assert!(matches!(execute(&mut table, &renew), Some(Status::Renewed)));
+                assert_matches!(execute(&mut table, &renew), Some(Status::Renewed));
             }
         });
     }

@@ -199,7 +199,7 @@ impl Oracle {
             if before.map_or(0, |(&last, _)| last + 1) != index {
                 return self.fail(format_args!("entry {index} was applied out of order"));
             }
-            let mut model = before.map_or_else(Model::default, |(_, (_, model))| model.clone());
+            let mut model = before.map_or_default(|(_, (_, model))| model.clone());
             if before.is_none_or(|(_, (last, _))| last.place.term != record.place.term)
                 && record.place.term > 0
             {
@@ -267,7 +267,7 @@ impl Oracle {
                 self.tally.shared_grants += u64::from(limit > 1);
                 self.tally.grants += 1;
                 self.deadlines.insert(token, now + Duration::from_secs(lease.into()));
-                let matching = self.acquires_with.get(&(key.clone(), lease)).map_or(&[][..], Vec::as_slice);
+                let matching = self.acquires_with.get(&(key.clone(), lease)).map_or_default(Vec::as_slice);
                 // An indeterminate acquire may be executed late, so match the oldest open one first.
                 let is_open = |acquire: &Acquire| acquire.token.is_none() && acquire.refusal.is_none();
                 let open = matching.iter().copied().find(|&number| is_open(&self.acquires[number]));
@@ -275,7 +275,7 @@ impl Oracle {
                 let Some(acquire) = labelled.or(open).or(last) else {
                     return self.fail(format_args!("token {token} was granted without an acquire"));
                 };
-                let began = last.map(|last| self.acquires[last].began).unwrap_or_default();
+                let began = last.map_or_default(|last| self.acquires[last].began);
                 self.check_order(acquire);
                 let acquire = &mut self.acquires[acquire];
                 acquire.is_extended = labelled.is_some();

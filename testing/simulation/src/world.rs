@@ -24,7 +24,7 @@ use super::tally::Tally;
 use super::{caller, client};
 
 /// The time after the faults end within which every client must finish and every lock must be free.
-const COMPLETION_TIMEOUT: Duration = Duration::from_secs(240);
+const COMPLETION_TIMEOUT: Duration = Duration::from_mins(4);
 /// The interval between leadership transfers if [`Plan::has_leader_churn`] is set.
 const CHURN_INTERVAL: Duration = Duration::from_secs(1);
 /// How long the other nodes have to replace a leader with a defect, which may first show long after the

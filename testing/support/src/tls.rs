@@ -242,8 +242,7 @@ pub fn exchange(server: &mut Server, now: Instant, id: ConnectionId, peer: &mut 
 
 /// Returns the response to a challenge, with its LF.
 pub fn response_to(challenge: &[u8]) -> Vec<u8> {
-    let nonce =
-        challenge.strip_prefix(b"sha256 ").and_then(|rest| rest.strip_suffix(b"\n")).expect("a challenge");
+    let nonce = challenge.strip_circumfix(b"sha256 ", b"\n").expect("a challenge");
     let mut response = respond(&Secret::new(*b"correct horse"), nonce).to_vec();
     response.push(b'\n');
     response

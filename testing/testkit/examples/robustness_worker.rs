@@ -2,6 +2,7 @@
 
 use std::future::pending;
 use std::io::{self, Write as _};
+use std::mem::DropGuard;
 use std::path::Path;
 use std::time::Duration;
 use std::{env, thread};
@@ -69,21 +70,10 @@ fn record_pauses() {
     }
 }
 
-/// Reports the end of the work, which the client signals by dropping it.
-struct Working<'a> {
-    id: &'a str,
-    outcome: &'static str,
-}
-
-impl Drop for Working<'_> {
-    fn drop(&mut self) {
-        emit(self.id, &format!("done {}", self.outcome));
-    }
-}
-
 async fn work(plan: &Plan, ticket: &Ticket) -> Result<(), &'static str> {
     emit(&plan.id, &format!("work {} {}", ticket.token(), ticket.slot()));
-    let mut working = Working { id: &plan.id, outcome: "stopped" };
+    // The client stops the work by dropping it.
+    let mut outcome = DropGuard::new("stopped", |outcome| emit(&plan.id, &format!("done {outcome}")));
     let end = Instant::now() + plan.work;
     loop {
         emit(&plan.id, "write");
@@ -92,7 +82,7 @@ async fn work(plan: &Plan, ticket: &Ticket) -> Result<(), &'static str> {
             break;
         }
     }
-    working.outcome = if plan.fails { "failed" } else { "succeeded" };
+    *outcome = if plan.fails { "failed" } else { "succeeded" };
     if plan.fails { Err("the work failed") } else { Ok(()) }
 }
 

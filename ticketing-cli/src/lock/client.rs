@@ -1,7 +1,6 @@
 //! Wraps the client library for the subcommands, and maps its errors to messages and exit codes.
 
 use std::cell::Cell;
-use std::convert::Infallible;
 use std::fmt;
 use std::future::pending;
 use std::sync::Arc;
@@ -292,7 +291,7 @@ impl Client {
         timer: &mut OutageTimer,
         redirects: impl Fn() -> u64,
         warn: &impl Fn(&str),
-    ) -> Infallible {
+    ) -> ! {
         loop {
             sleep(POLL_INTERVAL).await;
             let is_reached = self.is_ready() && !self.is_leader_full();

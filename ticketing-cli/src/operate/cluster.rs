@@ -105,7 +105,7 @@ impl Session {
 
     fn transfer(&self, to: Option<u64>) -> Result<(), Failure> {
         let whom = to.map_or_else(|| "Another node".to_owned(), |to| format!("Node {to}"));
-        let now = self.cluster.leader.map(|leader| format!(" instead of node {leader}")).unwrap_or_default();
+        let now = self.cluster.leader.map_or_default(|leader| format!(" instead of node {leader}"));
         self.confirm(&format!("{whom} will become the leader{now}."))?;
         self.order(Order::Transfer { to })?;
         let (leader, _) = self.wait_for_leader()?;

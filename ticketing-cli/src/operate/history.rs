@@ -67,7 +67,7 @@ pub(super) fn recent(args: &RecentArgs) -> Result<(), Failure> {
 
 /// Fetches the events. A key that contains `\u{HEX}` is taken literally if such a key has any.
 fn find(endpoint: &AdminClient, args: &HistoryArgs) -> Result<History, Failure> {
-    let since = args.since.map(|since| format!("&since={}", since.as_secs_f64().ceil())).unwrap_or_default();
+    let since = args.since.map_or_default(|since| format!("&since={}", since.as_secs_f64().ceil()));
     let path = format!("/api/history?limit={}{since}", args.limit);
     let Some(key) = &args.key else { return endpoint.fetch(&path) };
     let of_key = |key: &str| endpoint.fetch::<History>(&format!("{path}&key={}", encoded(key)));

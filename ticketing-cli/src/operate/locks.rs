@@ -30,13 +30,13 @@ pub(crate) fn locks(args: &LocksArgs) -> Result<u8, Failure> {
 
 fn list(args: &ListArgs) -> Result<(), Failure> {
     let endpoint = AdminClient::new(&args.endpoint)?;
-    let order = args.order.map(|order| format!("&order={}", order.as_str())).unwrap_or_default();
+    let order = args.order.map_or_default(|order| format!("&order={}", order.as_str()));
     let limit = if args.all { PAGE } else { args.limit };
     let prefix = resolve_prefix(&endpoint, &args.prefix)?;
     // Labels contain spaces, so they would move the fields that scripts read.
     let is_terminal = io::stdout().is_terminal();
     let is_wide = args.labels || is_terminal;
-    let label = args.label.as_deref().map(|label| format!("&label={}", encoded(label))).unwrap_or_default();
+    let label = args.label.as_deref().map_or_default(|label| format!("&label={}", encoded(label)));
     let mut from = Some(0);
     let mut is_headed = args.json;
     let query = format!("holds=all&limit={limit}&prefix={}{order}{label}", encoded(&prefix));

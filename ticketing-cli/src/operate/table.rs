@@ -51,7 +51,7 @@ pub(super) fn narrow_cells(lock: &Lock) -> [String; 9] {
         span(lock.lease_left_seconds),
         notes(lock),
         lock.token.to_string(),
-        lock.oldest_wait_seconds.map(span).unwrap_or_default(),
+        lock.oldest_wait_seconds.map_or_default(span),
         from,
     ]
 }
@@ -68,7 +68,7 @@ fn holder(lock: &Lock) -> String {
 pub(super) fn narrow_reserved_cells(reserved: &ReservedKey) -> [String; 9] {
     let key = EscapedKey(&reserved.key).to_string();
     let waiters = reserved.waiters.to_string();
-    let oldest = reserved.oldest_wait_seconds.map(span).unwrap_or_default();
+    let oldest = reserved.oldest_wait_seconds.map_or_default(span);
     [&key, "(reserved)", "-", &waiters, "-", "", "-", &oldest, ""].map(str::to_owned)
 }
 
@@ -157,12 +157,12 @@ fn wide_cells(notes: &str, label: &str, is_shown: bool) -> String {
 type Times = [String; 4];
 
 fn times(lock: &Lock) -> Times {
-    let oldest = lock.oldest_wait_seconds.map(span).unwrap_or_default();
+    let oldest = lock.oldest_wait_seconds.map_or_default(span);
     [span(lock.held_seconds), span(lock.lease_left_seconds), lock.waiters.to_string(), oldest]
 }
 
 fn reserved_times(reserved: &ReservedKey) -> Times {
-    let oldest = reserved.oldest_wait_seconds.map(span).unwrap_or_default();
+    let oldest = reserved.oldest_wait_seconds.map_or_default(span);
     ["-".to_owned(), "-".to_owned(), reserved.waiters.to_string(), oldest]
 }
 

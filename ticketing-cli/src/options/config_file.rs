@@ -45,7 +45,7 @@ pub(crate) fn read(path: &Path) -> Result<File, Failure> {
         let line = text.lines().nth(number - 1).unwrap_or_default();
         // An unknown key may be a base64 secret, which ends with `=`.
         let key = line.split_once('=').map(|(key, _)| key.trim()).filter(|key| find(key).is_some());
-        let key = key.map_or(String::new(), |key| format!(", {key}"));
+        let key = key.map_or_default(|key| format!(", {key}"));
         Failure::usage(format_args!("invalid configuration file {shown}, line {number}{key}: {why}"))
     })
 }

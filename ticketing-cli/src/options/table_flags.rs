@@ -50,7 +50,7 @@ impl FromArgMatches for Options {
 /// not by clap.
 fn argument(option: &'static ServerOption) -> Arg {
     let variable = option.variable();
-    let default = option.default().map(|default| format!(" [default: {default}]")).unwrap_or_default();
+    let default = option.default().map_or_default(|default| format!(" [default: {default}]"));
     let parser = OsStringValueParser::new().try_map(move |value| option.check(&value).map(|()| value));
     let argument = Arg::new(option.name)
         .long(option.name)

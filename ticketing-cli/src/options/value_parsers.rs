@@ -41,7 +41,7 @@ impl FromStr for ServerAddress {
 }
 
 /// The maximum `ping --timeout`, which keeps deadlines from overflowing.
-const MAX_STEP_TIMEOUT: Duration = Duration::from_secs(3600);
+const MAX_STEP_TIMEOUT: Duration = Duration::from_hours(1);
 
 /// Parses `ping --timeout`.
 pub(crate) fn step_timeout(text: &str) -> Result<Duration, String> {

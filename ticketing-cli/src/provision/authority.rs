@@ -13,7 +13,7 @@ use ticketing_program::{Credentials, SecretSource};
 use super::files;
 use crate::exit::Failure;
 
-const DAY: Duration = Duration::from_secs(24 * 3600);
+const DAY: Duration = Duration::from_hours(24);
 /// Twenty years, so that the longest node certificate can be renewed once.
 const CA_DAYS: u32 = 7305;
 

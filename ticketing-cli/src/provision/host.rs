@@ -50,7 +50,7 @@ impl FromStr for Name {
                 false => Ok(Self::Ip(ip)),
             };
         }
-        let name = text.strip_suffix('.').unwrap_or(text).to_ascii_lowercase();
+        let name = text.trim_suffix('.').to_ascii_lowercase();
         let is_label = |label: &str| {
             (1..=63).contains(&label.len())
                 && label.trim_matches('-') == label

@@ -37,7 +37,7 @@ impl Receipt {
     pub(super) fn line(self, format: Format, key: &str, left: f64, until: u64, slot: Option<u16>) -> String {
         let token = self.token.value();
         let request_id = self.request_id.map(|id| id.expose_uuid().to_string());
-        let id = |before| request_id.as_ref().map(|id| format!("{before}{id}")).unwrap_or_default();
+        let id = |before| request_id.as_ref().map_or_default(|id| format!("{before}{id}"));
         match format {
             Format::Plain => format!("{token} {left:.3}{}", id(" ")),
             Format::Json => json(&JsonReceipt {
@@ -51,7 +51,7 @@ impl Receipt {
             Format::Shell => {
                 let key = key.replace('\'', "'\\''");
                 let id = id("; TICKETING_REQUEST_ID=");
-                let slot = slot.map(|slot| format!(" TICKETING_SLOT={slot}")).unwrap_or_default();
+                let slot = slot.map_or_default(|slot| format!(" TICKETING_SLOT={slot}"));
                 format!(
                     "export TICKETING_KEY='{key}' TICKETING_FENCE={token} TICKETING_VALID_UNTIL={until}{slot}{id}"
                 )

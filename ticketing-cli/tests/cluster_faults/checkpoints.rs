@@ -34,7 +34,7 @@ pub(crate) fn failed(output: Output, code: i32) -> String {
 #[track_caller]
 pub(crate) fn listed(cluster: &Cluster, id: usize, key: &str) -> Value {
     let lines = succeeded(cluster.admin(id, &format!("checkpoints list --json --prefix {key}")));
-    lines.lines().next().map(|line| serde_json::from_str(line).unwrap()).unwrap_or_default()
+    lines.lines().next().map_or_default(|line| serde_json::from_str(line).unwrap())
 }
 
 /// The feature level stays the same, so the rollback is possible after every node has been upgraded.

@@ -1,5 +1,6 @@
 //! Three server processes, each with a relay in front of its peer port and a controllable fsync.
 
+use std::assert_matches;
 use std::io::Read as _;
 use std::net::TcpStream;
 use std::ops::{Deref, DerefMut};
@@ -88,7 +89,7 @@ impl Cluster {
 
     pub(crate) fn connect(&self, id: usize) -> Peer {
         let mut peer = Peer::authenticated(self.node(id).client.address(), &Secret::default());
-        assert!(matches!(peer.receive(), Received::Reply(Reply::LeaderChanged { .. })));
+        assert_matches!(peer.receive(), Received::Reply(Reply::LeaderChanged { .. }));
         peer
     }
 

@@ -1,5 +1,6 @@
 //! A cluster that serves at feature level 1, because a member failed during the bootstrap.
 
+use std::assert_matches;
 use std::process::Stdio;
 use std::time::Duration;
 
@@ -105,7 +106,7 @@ fn a_cluster_gains_sharing_without_downtime() {
     let share = || runtime.block_on(client.acquire_with(&["pool"], &shared));
     let holders = |key| runtime.block_on(client.holders(key));
     let refused = share();
-    assert!(matches!(refused, Err(AcquireError::Unsupported)), "{refused:?}");
+    assert_matches!(refused, Err(AcquireError::Unsupported));
     assert_eq!(holders("pool"), Err(CallError::Unsupported));
     for arguments in ["acquire --wait 30 --limit 2 pool", "who pool", "who --watch pool"] {
         failed(cluster.client(arguments).output().unwrap(), 78);

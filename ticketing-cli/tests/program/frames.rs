@@ -1,5 +1,6 @@
 //! A raw client for the length-prefixed protocols: extended and V3.
 
+use std::assert_matches;
 use std::io::Read as _;
 use std::net::SocketAddr;
 
@@ -79,7 +80,7 @@ impl Frames {
     pub(crate) fn share(&mut self, request: u128, label: &str, key: &str) -> u64 {
         let terms = [&[0xff, 0xff, 0, 0, 0, 0][..], &request.to_be_bytes(), &[0, 0, 0, 0, 250]].concat();
         let (op, fields) = self.call(b'G', &[&terms, &field(label), &[1], &field(key)]);
-        assert!(matches!(op, b'A' | b'G'), "{op}: {fields:?}");
+        assert_matches!(op, b'A' | b'G', "{op}: {fields:?}");
         u64::from_be_bytes(fields[..8].try_into().expect("8 bytes"))
     }
 

@@ -1,5 +1,6 @@
 //! Credentials that differ between nodes, rejected reloads, and files that would not start a server.
 
+use std::assert_matches;
 use std::fs::{self, File};
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
@@ -242,7 +243,7 @@ fn the_maximum_number_of_credentials_and_prefixes_is_compared() {
     for at in 0..Credentials::MAX_LEN {
         let mut client = Wire::connect(&fixture.cluster.address(leader), secret(at).as_bytes());
         // A node names the leader once the client has authenticated.
-        assert!(matches!(client.peer.receive(), Received::Reply(Reply::LeaderChanged { .. })));
+        assert_matches!(client.peer.receive(), Received::Reply(Reply::LeaderChanged { .. }));
     }
     let narrowed = leader % 3 + 1;
     fixture.reload(
@@ -302,7 +303,7 @@ fn a_rejected_reload_or_files_that_would_not_start_a_node_fail_the_status() {
 
     files.write("2/snapshot", "junk");
     // A node repeats this check after 100 times its duration, which includes any time spent preempted.
-    eventually_within(Duration::from_secs(300), "the damage", || {
+    eventually_within(Duration::from_mins(5), "the damage", || {
         stdout(&fixture.status()).contains("! Node 2 would not return from a restart")
     });
 }

@@ -1,5 +1,6 @@
 //! The command never outlives the lease, whichever process is killed or stopped.
 
+use std::assert_matches;
 use std::io::{BufRead as _, BufReader};
 use std::net::TcpListener;
 use std::os::unix::process::CommandExt as _;
@@ -412,7 +413,7 @@ fn the_lock_is_released_only_when_all_of_the_group_are_dead() {
     run.signal(Signal::SIGUSR2);
     assert_eq!(waiter.acquired("k").0, b'A');
     let state = process_state(hog);
-    assert!(matches!(state, None | Some('Z' | 'X')), "{state:?} when the lock was free");
+    assert_matches!(state, None | Some('Z' | 'X'), "{state:?} when the lock was free");
     // Only a subreaper inherits the command's status from a dead guard.
     assert_eq!(run.code(), Some(if cfg!(portable) { 70 } else { 128 + Signal::SIGUSR2 as i32 }));
 }

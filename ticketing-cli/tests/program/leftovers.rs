@@ -1,5 +1,6 @@
 //! The processes that a command leaves get time to finish, and are asked to exit only once.
 
+use std::assert_matches;
 use std::io::{BufRead as _, BufReader};
 use std::process::{Command, Output};
 use std::time::Duration;
@@ -432,7 +433,7 @@ fn a_sleep_whose_parent_has_exited_is_not_work() {
         let output = run_job(&evidence, &["sh", "-c", &format!("exec {wrapper} bash script")]);
         assert_exit(&output, 0, "");
         let sleep = Pid::from_raw(evidence.line("pid").parse().expect("a pid"));
-        assert!(matches!(process_state(sleep), None | Some('Z' | 'X')), "{wrapper} {prelude}");
+        assert_matches!(process_state(sleep), None | Some('Z' | 'X'), "{wrapper} {prelude}");
     });
 }
 

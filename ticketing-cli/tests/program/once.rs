@@ -1,6 +1,6 @@
 //! `ticketing run --once` and `--once-per`, and the Rust libraries' calls, against a real state directory.
 
-use std::convert::Infallible;
+use std::assert_matches;
 use std::process::{self, Output, Stdio};
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -117,7 +117,7 @@ fn a_running_job_is_a_conflict_and_a_waiter_returns_when_it_is_done() {
     }
     let client = Client::builder(Adapter::Tokio).address(server.address()).build().unwrap();
     let outcome = block_on(client.once("k", 1, &OnceOptions::default(), async |_| Err::<(), _>("it ran")));
-    assert!(matches!(outcome, Ok(OnceOutcome::RunningElsewhere { blocker: Some(_), .. })), "{outcome:?}");
+    assert_matches!(outcome, Ok(OnceOutcome::RunningElsewhere { blocker: Some(_), .. }));
     assert!(!waiter.has_ended());
     drop(first.0.stdin.take());
     assert_eq!((first.code(), waiter.code()), (Some(0), Some(0)));
@@ -130,13 +130,13 @@ fn five_hosts_that_start_an_hourly_job_up_to_10_minutes_late_run_it_once() {
     let delays = [300, 0, 600, 1, 59];
     let runs = delays.map(|late| number(&server, &format!("--once-per 1h --at {}", TEN_O_CLOCK + late)));
     assert_eq!(runs.concat(), TEN_O_CLOCK.to_string());
-    let hour = Duration::from_secs(3600);
+    let hour = Duration::from_hours(1);
     for (adapter, start) in Adapter::ALL.into_iter().zip([1, 2, 3].map(|hours| TEN_O_CLOCK + hours * 3600)) {
         let outcomes = delays.map(|late| {
             let options = OnceOptions::default().at(UNIX_EPOCH + Duration::from_secs(start + late));
             match Client::builder(adapter).address(server.address()).build().unwrap() {
                 Client::Mio(client) => {
-                    client.once_per("k", hour, &options, |_, _, number| Ok::<_, Infallible>(number))
+                    client.once_per("k", hour, &options, |_, _, number| Ok::<_, !>(number))
                 }
                 client => block_on(client.once_per("k", hour, &options, async |_, number| Ok(number))),
             }
@@ -147,10 +147,7 @@ fn five_hosts_that_start_an_hourly_job_up_to_10_minutes_late_run_it_once() {
         assert_eq!(value, start);
         assert!(record.label.as_str().ends_with(&format!(":{}", process::id())), "{record:?}");
         for other in others {
-            assert!(
-                matches!(&other, Ok(OnceOutcome::AlreadyDone { checkpoint, .. }) if *checkpoint == record),
-                "{other:?}"
-            );
+            assert_matches!(&other, Ok(OnceOutcome::AlreadyDone { checkpoint, .. }) if *checkpoint == record);
         }
     }
 }
@@ -190,12 +187,9 @@ fn the_zone_of_the_hosts_keeps_the_numbers_of_their_local_zone() {
 
             let client = Client::builder(Adapter::Tokio).address(server.address()).build().unwrap();
             let options = OnceOptions::default().zone(zone).at(UNIX_EPOCH + Duration::from_secs(TRIGGER));
-            let work = async |_: &_, _| Ok::<_, Infallible>(());
+            let work = async |_: &_, _| Ok::<_, !>(());
             let outcome = block_on(client.once_per("k", Duration::from_secs(period), &options, work));
-            assert!(
-                matches!(outcome, Ok(OnceOutcome::AlreadyDone { number, .. }) if number == recorded),
-                "{zone} {period}: {outcome:?}"
-            );
+            assert_matches!(outcome, Ok(OnceOutcome::AlreadyDone { number, .. }) if number == recorded, "{zone} {period}: {outcome:?}");
 
             assert_eq!(trigger(TRIGGER + period), (recorded + period).to_string(), "{zone} {period}");
         }
@@ -216,7 +210,7 @@ fn a_number_in_the_future_is_an_error_that_names_its_host() {
     let client = Client::builder(Adapter::Tokio).address(server.address()).build().unwrap();
     let (options, work) = (OnceOptions::default(), async |_: &_, _| Err::<(), _>("it ran"));
     let outcome = block_on(client.once_per("k", Duration::from_secs(60), &options, work));
-    assert!(matches!(outcome, Err(OnceError::ClockAhead { .. })), "{outcome:?}");
+    assert_matches!(outcome, Err(OnceError::ClockAhead { .. }));
 }
 
 #[test]

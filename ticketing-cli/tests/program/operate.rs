@@ -44,7 +44,7 @@ impl AdminServer {
             let log = evidence.read("log");
             let text =
                 log.split_once("serving operators address=").and_then(|(_, rest)| rest.split_once('\n'));
-            admin = text.map(|(address, _)| address.to_owned()).unwrap_or_default();
+            admin = text.map_or_default(|(address, _)| address.to_owned());
             !admin.is_empty()
         });
         Self { server, admin, evidence, token_file }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::io::{BufRead as _, BufReader};
+use std::mem::DropGuard;
 use std::net::TcpStream;
 use std::os::unix::fs::PermissionsExt as _;
 use std::os::unix::process::CommandExt as _;
@@ -481,15 +482,6 @@ fn node_options_come_from_the_file_unless_overridden() {
     assert_refused(&check(&["--listen-peers", "127.0.0.1:7002"]), "--listen-peers requires --cluster");
 }
 
-/// Kills a process group on drop.
-struct Group(Pid);
-
-impl Drop for Group {
-    fn drop(&mut self) {
-        _ = killpg(self.0, Signal::SIGKILL);
-    }
-}
-
 #[test]
 fn the_demo_fails_over_and_cleans_up() {
     let files = Evidence::new();
@@ -497,7 +489,7 @@ fn the_demo_fails_over_and_cleans_up() {
     command.arg("demo").env("TMPDIR", files.path("")).env("TICKETING_SECRET", "for another cluster");
     command.stdout(Stdio::piped()).process_group(0);
     let mut demo = Running::spawn(command);
-    let group = Group(pid(&demo.0));
+    let group = DropGuard::new(pid(&demo.0), |group| _ = killpg(group, Signal::SIGKILL));
     let mut lines = BufReader::new(demo.0.stdout.take().expect("a pipe")).lines().map_while(Result::ok);
     let mut after = |marker: &str| {
         lines.find_map(|line| Some(line.split_once(marker)?.1.to_owned())).expect("the demo prints this")
@@ -516,6 +508,6 @@ fn the_demo_fails_over_and_cleans_up() {
 
     demo.signal(Signal::SIGINT);
     assert_eq!(demo.code(), Some(0));
-    assert!(killpg(group.0, None).is_err(), "a node is still running");
+    assert!(killpg(*group, None).is_err(), "a node is still running");
     assert_eq!(fs::read_dir(files.path("")).expect("a directory").count(), 0);
 }

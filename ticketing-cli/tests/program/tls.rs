@@ -148,7 +148,7 @@ fn invalid_certificates_are_rejected_with_a_reason() {
     let run = server.run_to_end(&["--tls-ca", &other, "-w", "255", "k", "--", "echo", "never"]);
     assert_fails(&run, 77, untrusted);
     assert_eq!(stdout(&run), "");
-    assert!(started.elapsed() < Duration::from_secs(120), "{:?}", started.elapsed());
+    assert!(started.elapsed() < Duration::from_mins(2), "{:?}", started.elapsed());
     // Another server may still start, so `run` warns and keeps waiting.
     let closed = ticketing_testkit::port::Port::reserve();
     let servers = format!("{address},{}", closed.address());

@@ -107,14 +107,14 @@ impl Job<'_> {
         let mut times: Vec<_> = seconds.map(|second| Timestamp::from_second(second).unwrap()).collect();
         times.sort();
         times.dedup();
-        for pair in times.windows(2) {
-            let earliest = self.number(pair[0] - SECOND * 10);
-            let latest = self.number(pair[1] - SECOND * 11);
+        for &[time, next] in times.array_windows() {
+            let earliest = self.number(time - SECOND * 10);
+            let latest = self.number(next - SECOND * 11);
             // Neither scheduler may fire at a gap's end, and Kubernetes misses a time after a change of 30 minutes.
             let may_be_unfired = || self.ends_gap(latest) || self.follows_half_hour_change(latest);
             let is_same =
                 earliest == latest || (may_be_unfired() && self.number(latest - SECOND * 11) == earliest);
-            assert!(is_same, "{} is repeated as {latest}", self.at(pair[0]));
+            assert!(is_same, "{} is repeated as {latest}", self.at(time));
         }
     }
 }

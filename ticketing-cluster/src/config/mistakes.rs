@@ -43,7 +43,7 @@ pub fn explain_toml(text: &str, error: &toml::de::Error) -> (usize, String) {
 pub fn nearest_key<'a>(typed: &str, keys: impl IntoIterator<Item = &'a str>) -> Option<(usize, &'a str)> {
     let letters = |name: &str| name.to_ascii_lowercase().replace(['-', '_', ' '], "");
     let typed = letters(typed);
-    let typed = typed.strip_prefix("ticketing").unwrap_or(&typed);
+    let typed = typed.trim_prefix("ticketing");
     let distances = keys.into_iter().map(|key| (strsim::osa_distance(typed, &letters(key)), key));
     // Two edits turn a very short key into any other.
     distances.filter(|&(distance, key)| distance <= if key.len() > 3 { 2 } else { 1 }).min()

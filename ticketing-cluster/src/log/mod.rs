@@ -12,7 +12,6 @@ mod sync;
 pub(crate) mod tests;
 mod watermark;
 
-use std::convert::Infallible;
 use std::fmt::Debug;
 use std::io;
 use std::ops::{Bound, Range, RangeBounds};
@@ -54,11 +53,11 @@ pub(crate) struct Log {
     /// Set only for openraft's test suite, which reads purged ranges.
     pub(crate) allows_gaps: bool,
     /// Declared last, so that [`Closed`] resolves only after the journal is dropped.
-    _open: mpsc::Sender<Infallible>,
+    _open: mpsc::Sender<!>,
 }
 
 /// Signals that every handle to a log has been dropped.
-pub(crate) struct Closed(mpsc::Receiver<Infallible>);
+pub(crate) struct Closed(mpsc::Receiver<!>);
 
 impl Closed {
     pub(crate) async fn wait(mut self) {

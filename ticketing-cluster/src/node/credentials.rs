@@ -63,9 +63,7 @@ impl NodeContext {
             (None, Security::Secret(_)) => {
                 let is_known =
                     cluster.secrets().iter().any(|it| self.connector.handshake.secrets.contains(it));
-                is_known
-                    .then_some(())
-                    .ok_or_else(|| "none of the peer secrets is one that it uses now".to_owned())
+                is_known.ok_or_else(|| "none of the peer secrets is one that it uses now".to_owned())
             }
             (Some(current), Security::Tls(new)) => {
                 let checks = [(current, new), (new, current)].map(|(trusting, presenting)| {

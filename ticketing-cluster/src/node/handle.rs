@@ -119,8 +119,7 @@ impl NodeHandle {
     #[doc(hidden)]
     #[must_use]
     pub fn authenticate(&self, parts: &[&[u8]]) -> Vec<[u8; 32]> {
-        self.context()
-            .map_or_else(Vec::new, |context| context.connector.handshake.secrets.authenticate(parts))
+        self.context().map_or_default(|context| context.connector.handshake.secrets.authenticate(parts))
     }
 
     /// Returns a hash of the CAs that this node trusts for its peers, if it uses TLS.

@@ -1,5 +1,6 @@
 //! Submits batches to Raft in order, and reports their outcomes.
 
+use std::mem::DropGuard;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
@@ -57,22 +58,6 @@ pub(super) struct Proposals {
     pub(super) has_committed_batch: AtomicBool,
     /// Set after each page of a new cluster's checkpoints, which precede its first epoch.
     pub(super) has_committed_seeds: AtomicBool,
-}
-
-/// Counts a proposal as in flight until dropped, which also covers a cancelled future.
-struct InFlightGuard(Arc<Proposals>);
-
-impl InFlightGuard {
-    fn new(proposals: &Arc<Proposals>) -> Self {
-        proposals.in_flight.fetch_add(1, Ordering::Relaxed);
-        Self(Arc::clone(proposals))
-    }
-}
-
-impl Drop for InFlightGuard {
-    fn drop(&mut self) {
-        self.0.in_flight.fetch_sub(1, Ordering::Relaxed);
-    }
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -156,7 +141,13 @@ impl Proposals {
                 _ => None,
             }
         };
-        let guard = outcome.is_some().then(|| InFlightGuard::new(&self));
+        // The guard also counts down if the future is cancelled.
+        let guard = outcome.is_some().then(|| {
+            self.in_flight.fetch_add(1, Ordering::Relaxed);
+            DropGuard::new(Arc::clone(&self), |proposals| {
+                proposals.in_flight.fetch_sub(1, Ordering::Relaxed);
+            })
+        });
         async move {
             let Some(outcome) = outcome else { return Proposal::NotProposed { leader: None } };
             let outcome = self.wait_for_write(outcome).await;

@@ -1,5 +1,6 @@
 //! Tests of startup, membership changes, and failing or hung disks.
 
+use std::assert_matches;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::Ipv4Addr;
@@ -214,7 +215,7 @@ async fn a_leader_completes_an_interrupted_joint_consensus() {
 async fn start_rejects_an_unusable_directory_and_an_unknown_id() {
     let missing =
         Node::start(config(2, Storage::Directory(PathBuf::from("/dev/null/2")))).await.err().unwrap();
-    assert!(matches!(missing, StartError::Storage(_)), "{missing}");
+    assert_matches!(missing, StartError::Storage(_));
     let missing = Node::start(config(2, Storage::Memory)).await.err().unwrap();
     assert!(missing.to_string().starts_with("node 2 is not among the nodes of cluster \"test\""));
 }

@@ -27,7 +27,7 @@ pub(super) struct Timing(Duration);
 
 impl Timing {
     pub(super) fn new(election_timeout: Duration) -> Self {
-        Self(election_timeout.clamp(Duration::from_millis(50), Duration::from_secs(600)))
+        Self(election_timeout.clamp(Duration::from_millis(50), Duration::from_mins(10)))
     }
 
     /// How long after a heartbeat the leader accepts writes and followers reject other candidates.

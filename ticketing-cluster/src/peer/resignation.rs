@@ -8,7 +8,7 @@ use tokio::time::{Instant, sleep_until};
 use crate::record::Ballot;
 
 /// The longest time after a resignation for which the node lets the other voters campaign first.
-const DEFERENCE: Duration = Duration::from_secs(600);
+const DEFERENCE: Duration = Duration::from_mins(10);
 
 /// The term in which this node last resigned, and when it may send appends in that term again.
 ///

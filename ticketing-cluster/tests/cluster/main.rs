@@ -45,7 +45,7 @@ async fn successor(before: impl AsyncFn(&World, u64, &[u64])) -> (u64, Vec<u64>)
     // Retry, because on a busy machine both followers may campaign at the same time and split the vote.
     for _ in 0..3 {
         let mut world = World::empty(3);
-        world.election_timeout = Duration::from_secs(600);
+        world.election_timeout = Duration::from_mins(10);
         let mut world = world.started().await;
         let leader = world.grant(&[1, 2, 3], "a").await;
         world.agreed(&[1, 2, 3]).await;
@@ -134,7 +134,7 @@ async fn a_leader_that_cannot_receive_is_replaced() {
 async fn a_returning_follower_causes_no_election() {
     let mut world = World::empty(3);
     // With this timeout, only the returning follower could cause an election.
-    world.election_timeout = Duration::from_secs(600);
+    world.election_timeout = Duration::from_mins(10);
     let mut world = world.started().await;
     let (leader, _) = world.leader(&[1, 2, 3]).await;
     let term = world.nodes[&leader].status().term;
@@ -161,7 +161,7 @@ async fn a_returning_follower_causes_no_election() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_idle_leader_appends_entries_despite_a_long_election_timeout() {
     let mut world = World::empty(1);
-    world.election_timeout = Duration::from_secs(600);
+    world.election_timeout = Duration::from_mins(10);
     let world = world.started().await;
     world.leader(&[1]).await;
     let applied = world.nodes[&1].status().applied;

@@ -136,7 +136,7 @@ async fn a_wiped_initial_member_does_not_bootstrap_a_second_cluster() {
     world.stop(1).await;
     std::fs::remove_dir_all(world.directory(1)).unwrap();
     // The other nodes contact it long before this delay ends.
-    world.founding_delay = Duration::from_secs(600);
+    world.founding_delay = Duration::from_mins(10);
     world.start(1).await;
     world.role(1, |role| matches!(role, Role::WithoutState { .. })).await;
     world.grant(&[2, 3], "a").await;

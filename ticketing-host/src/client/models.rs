@@ -1,5 +1,6 @@
 //! Loom models of the interleavings between a client's callers and its driver.
 
+use std::assert_matches;
 use std::cell::Cell;
 use std::marker::PhantomData;
 use std::sync::{Arc, mpsc};
@@ -108,7 +109,7 @@ fn dropping_the_driver_wakes_pending_futures() {
         let driver = driver(&shared);
         let dropping = spawn(move || drop(driver));
         let error = block_on(acquire(&handle)).expect_err("the driver has stopped");
-        assert!(matches!(error, AcquireError::Closed), "{error}");
+        assert_matches!(error, AcquireError::Closed);
         block_on(ended(handle));
         dropping.join().expect("the thread does not panic");
     });

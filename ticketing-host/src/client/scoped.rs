@@ -5,7 +5,7 @@
 
 use std::any::{self, Any};
 use std::future::poll_fn;
-use std::mem;
+use std::mem::DropGuard;
 use std::ops::ControlFlow::{self, Break, Continue};
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::pin::{Pin, pin};
@@ -74,11 +74,11 @@ pub(super) async fn run<T, E>(
         Continue((call, _)) => call,
         Break(ended) => return ended,
     };
-    let unfinished = Unfinished(&mut call);
-    let ticket = &unfinished.0.ticket;
+    let unfinished = DropGuard::new(&mut call, end_dropped_call);
+    let ticket = &unfinished.ticket;
     // The block defers the call, which can itself start the work, until the signal has been checked.
     let result = until_signal(watch_signal(ticket), async { work(ticket).await }).await;
-    mem::forget(unfinished);
+    DropGuard::dismiss(unfinished);
     if matches!(result, Ok(None)) {
         end_work(&call.ticket);
     }
@@ -242,16 +242,12 @@ fn outcome(action: Option<ScopeAction>) -> ScopeOutcome {
 }
 
 /// Ends the work of a call that is dropped, as by a timeout. Its ticket is dropped next.
-struct Unfinished<'a, 'b>(&'a mut Scoped<'b>);
-
-impl Drop for Unfinished<'_, '_> {
-    fn drop(&mut self) {
-        let Scoped { scope, job: Some(job), ticket } = self.0 else { return };
-        warn!(key = ticket.key(), number = job.number(), "the job failed, because its call was dropped");
-        scope.handle_work_end(clock::now(), Err(STOPPED));
-        // One poll starts the report, which continues in the background, ahead of the release.
-        _ = pin!(next_action(scope, Some(*job), ticket)).poll(&mut Context::from_waker(Waker::noop()));
-    }
+fn end_dropped_call(call: &mut Scoped<'_>) {
+    let Scoped { scope, job: Some(job), ticket } = call else { return };
+    warn!(key = ticket.key(), number = job.number(), "the job failed, because its call was dropped");
+    scope.handle_work_end(clock::now(), Err(STOPPED));
+    // One poll starts the report, which continues in the background, ahead of the release.
+    _ = pin!(next_action(scope, Some(*job), ticket)).poll(&mut Context::from_waker(Waker::noop()));
 }
 
 /// Returns the output of `work`, `None` if the signal came first, or its panic.

@@ -45,7 +45,7 @@ pub fn read_text(path: &Path, limit: u64) -> io::Result<String> {
 /// # Errors
 /// Fails like [`read_text`].
 pub fn read_text_from(reader: impl Read, limit: u64) -> io::Result<String> {
-    String::from_utf8(decode(read_bounded(reader, limit)?)?).map_err(|error| {
+    String::from_utf8(decode(&read_bounded(reader, limit)?)?).map_err(|error| {
         let valid = &error.as_bytes()[..error.utf8_error().valid_up_to()];
         let line = valid.split(|&byte| byte == b'\n').count();
         invalid(format!("line {line} is not UTF-8; save the file as UTF-8"))
@@ -57,22 +57,17 @@ pub fn read_text_from(reader: impl Read, limit: u64) -> io::Result<String> {
 /// # Errors
 /// Fails like [`read_file`] with a limit of `MAX_PEM_FILE`.
 pub fn read_pem(path: &Path) -> io::Result<Vec<u8>> {
-    Ok(normalize_pem(&decode(read_file(path, MAX_PEM_FILE)?)?))
+    Ok(normalize_pem(&decode(&read_file(path, MAX_PEM_FILE)?)?))
 }
 
 /// Drops a byte order mark, and converts UTF-16 (the default of Windows PowerShell) to UTF-8.
-fn decode(bytes: Vec<u8>) -> io::Result<Vec<u8>> {
-    let (low, high) = match bytes[..] {
-        [0xff, 0xfe, ..] => (0, 1),
-        [0xfe, 0xff, ..] => (1, 0),
-        _ => return Ok(bytes.strip_prefix(BOM).map(<[u8]>::to_vec).unwrap_or(bytes)),
+fn decode(bytes: &[u8]) -> io::Result<Vec<u8>> {
+    let text = match bytes {
+        [0xff, 0xfe, units @ ..] => String::from_utf16le(units),
+        [0xfe, 0xff, units @ ..] => String::from_utf16be(units),
+        utf8 => return Ok(utf8.trim_prefix(BOM).to_vec()),
     };
-    let (pairs, rest) = bytes[2..].as_chunks::<2>();
-    let units = pairs.iter().map(|pair| u16::from_le_bytes([pair[low], pair[high]]));
-    match char::decode_utf16(units).collect::<Result<String, _>>() {
-        Ok(text) if rest.is_empty() => Ok(text.into_bytes()),
-        _ => Err(invalid("invalid UTF-16; save the file as UTF-8".to_owned())),
-    }
+    text.map(String::into_bytes).map_err(|_| invalid("invalid UTF-16; save the file as UTF-8".to_owned()))
 }
 
 fn invalid(message: String) -> io::Error {

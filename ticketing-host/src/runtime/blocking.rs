@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::fmt;
 use std::io;
 use std::mem;
+use std::mem::DropGuard;
 use std::panic::{self, AssertUnwindSafe};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -34,9 +35,6 @@ struct JobResult<T> {
     done: Signal,
 }
 
-/// Wakes the caller on drop, whether the job completed, panicked or never ran.
-struct NotifyOnDrop<T>(Arc<JobResult<T>>);
-
 impl Threads {
     pub(crate) fn new(name: &'static str, max_threads: usize) -> Self {
         Self(Arc::new(Inner { name, max_threads, queue: Mutex::default() }))
@@ -51,12 +49,13 @@ impl Threads {
         work: impl FnOnce() -> T + Send + 'static,
     ) -> io::Result<T> {
         let result = Arc::new(JobResult { value: Mutex::new(None), done: Signal::default() });
-        let guard = NotifyOnDrop(Arc::clone(&result));
+        // Wakes the caller, whether the job completed, panicked or never ran.
+        let guard = DropGuard::new(Arc::clone(&result), |result| result.done.notify());
         self.submit(Box::new(move || {
             // The caller holds the other reference for as long as it is waiting.
-            if Arc::strong_count(&guard.0) > 1 {
+            if Arc::strong_count(&guard) > 1 {
                 let value = work();
-                *guard.0.value.lock().unwrap_or_else(PoisonError::into_inner) = Some(value);
+                *guard.value.lock().unwrap_or_else(PoisonError::into_inner) = Some(value);
             }
         }))?;
         result.done.notified().await;
@@ -108,12 +107,6 @@ impl Inner {
 impl<T> JobResult<T> {
     fn take(&self) -> Option<T> {
         self.value.lock().unwrap_or_else(PoisonError::into_inner).take()
-    }
-}
-
-impl<T> Drop for NotifyOnDrop<T> {
-    fn drop(&mut self) {
-        self.0.done.notify();
     }
 }
 

@@ -9,7 +9,7 @@ use ticketing_proto::server::Credential;
 use ticketing_proto::time::Instant;
 
 /// How long a secret counts after its last use. A daily job connects only for a moment.
-const PERIOD: Duration = Duration::from_secs(24 * 3600);
+const PERIOD: Duration = Duration::from_hours(24);
 
 /// One credential for each secret that is in use, or was in the last day.
 #[derive(Default)]

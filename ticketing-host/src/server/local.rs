@@ -65,7 +65,7 @@ pub(super) async fn accept<R: Runtime, L: Backend + Send + 'static>(
     shared: Arc<Shared<L>>,
 ) {
     loop {
-        let streams = lock(&listener.0.streams).as_mut().map(mem::take).unwrap_or_default();
+        let streams = lock(&listener.0.streams).as_mut().map_or_default(mem::take);
         for (stream, via) in streams {
             if let Ok(nonce) = fresh_nonce()
                 && let Ok(connection) = shared

@@ -76,7 +76,7 @@ impl SocketMemory {
     }
 
     fn new(select: impl FnOnce(&Budget) -> SocketCost) -> Self {
-        let memory = Self(GATE.get().map(|gate| select(&gate.budget)).unwrap_or_default());
+        let memory = Self(GATE.get().map_or_default(|gate| select(&gate.budget)));
         memory.count(1);
         memory
     }

@@ -1,5 +1,6 @@
 //! Timeouts, the causes that they report, and keepalive.
 
+use std::assert_matches;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 
@@ -217,6 +218,6 @@ async fn the_host_of_a_waiting_caller_is_probed_every_second() {
     let slot = state.connections.admit().await;
     tokio::select! {
         () = serve(stream, peer, &slot, reserve_memory(&state), &state) => panic!("the connection closed"),
-        due = timeout(Duration::from_secs(60), probed) => assert!(matches!(due, Ok(..=100)), "{due:?}"),
+        due = timeout(Duration::from_secs(60), probed) => assert_matches!(due, Ok(..=100)),
     }
 }

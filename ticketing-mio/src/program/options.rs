@@ -113,7 +113,7 @@ fn flag(option: &ServerOption) -> String {
 }
 
 fn default(option: &ServerOption) -> String {
-    option.default().map(|default| format!(" [default: {default}]")).unwrap_or_default()
+    option.default().map_or_default(|default| format!(" [default: {default}]"))
 }
 
 /// Appends `paragraph`, indented and wrapped at word boundaries.
@@ -137,6 +137,8 @@ fn wrap(help: &mut String, indent: &str, paragraph: &str) {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use ticketing_proto::limits::Limits;
 
     use super::*;
@@ -176,8 +178,8 @@ mod tests {
 
     #[test]
     fn help_lists_every_option_and_ignores_later_arguments() {
-        assert!(matches!(parsed(&["--help", "--nonsense"], &[]), Ok(Command::Help)));
-        assert!(matches!(parsed(&["-V"], &[]), Ok(Command::Version)));
+        assert_matches!(parsed(&["--help", "--nonsense"], &[]), Ok(Command::Help));
+        assert_matches!(parsed(&["-V"], &[]), Ok(Command::Version));
         assert!(settings(&["--check-config"], &[]).is_check);
         let help = help();
         for option in OPTIONS {
@@ -189,7 +191,7 @@ mod tests {
 
     #[test]
     fn short_help_has_one_line_per_option_and_each_heading_once() {
-        assert!(matches!(parsed(&["-h"], &[]), Ok(Command::ShortHelp)));
+        assert_matches!(parsed(&["-h"], &[]), Ok(Command::ShortHelp));
         let help = short_help();
         for option in OPTIONS {
             assert!(help.lines().any(|line| line.contains(&flag(option)) && line.contains(option.summary)));

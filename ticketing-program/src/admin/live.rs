@@ -143,7 +143,7 @@ impl Queues {
                 let found = locks.ask(LockRequest::Queues).await.ok();
                 let found = found.and_then(|found| serde_json::from_str(&found).ok());
                 // A failure, such as an election, says nothing about the cost of a scan.
-                found.map(|found| (found, start.elapsed())).unwrap_or_default()
+                found.map_or_default(|found| (found, start.elapsed()))
             }));
         }
         if let Some(search) = &mut self.search

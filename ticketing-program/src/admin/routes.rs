@@ -84,7 +84,7 @@ async fn respond(state: &Arc<State>, exchange: &Exchange, request: Request<Incom
         "/readyz" if is_read => {
             let (overview, node) = state.snapshot();
             let (is_ready, remark) = readiness(&overview, node.as_ref());
-            let remark = remark.map(|remark| format!(": {remark}")).unwrap_or_default();
+            let remark = remark.map_or_default(|remark| format!(": {remark}"));
             return Ok(match is_ready {
                 true => text(StatusCode::OK, &format!("ready{remark}\n")),
                 false => text(StatusCode::SERVICE_UNAVAILABLE, &format!("not ready{remark}\n")),

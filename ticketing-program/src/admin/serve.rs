@@ -1,6 +1,5 @@
 //! Accepts admin connections and limits their number, duration and memory.
 
-use std::convert::Infallible;
 use std::io;
 use std::net::TcpListener;
 use std::sync::Arc;
@@ -78,7 +77,7 @@ async fn serve_http(
     let service = service_fn(|request| {
         slot.set_busy();
         let state = Arc::clone(&state);
-        async move { Ok::<_, Infallible>(routes::handle(&state, exchange, request).await) }
+        async move { Ok::<_, !>(routes::handle(&state, exchange, request).await) }
     });
     let served = http1::Builder::new()
         .timer(TokioTimer::new())

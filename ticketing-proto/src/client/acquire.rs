@@ -338,7 +338,7 @@ impl Acquire {
             attempt: copies.sent.last()?.attempt,
             wait: u16::try_from(self.wait_to_send(now)?).unwrap_or(u16::MAX),
             lease: *lease,
-            label: extras.as_ref().map(|extras| extras.label.clone()).unwrap_or_default(),
+            label: extras.as_ref().map_or_default(|extras| extras.label.clone()),
             keys,
             position: copies.position,
         };

@@ -43,9 +43,9 @@ pub fn max_grace(lease: Duration) -> Duration {
 /// use ticketing_proto::client::LockOptions;
 ///
 /// let options = LockOptions::renewing()
-///     .wait(Duration::from_secs(600))
+///     .wait(Duration::from_mins(10))
 ///     .label("schema migration")
-///     .max_hold(Duration::from_secs(3600));
+///     .max_hold(Duration::from_hours(1));
 /// ```
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[must_use]

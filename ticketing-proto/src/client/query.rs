@@ -10,7 +10,7 @@ use crate::time::Instant;
 use crate::wire::extended::Request;
 
 /// The wait of each frame of an endless query. The end of a wait costs a cluster a commit, so it is long.
-const ROUND: Duration = Duration::from_secs(300);
+const ROUND: Duration = Duration::from_mins(5);
 /// How long before the end of its wait a query accepts an unchanged reply. The server's clock may run faster.
 const CLOCK_SLACK: Duration = Duration::from_millis(250);
 /// How long an established watch tolerates nodes without sharing, such as one that is still replaying its log.

@@ -278,7 +278,7 @@ impl BrokerState {
             Reply::Busy { owner, key } => acquires.handle_refused(link, owner, key, AcquireError::Busy, cx),
             Reply::Released { token, key } => releases.answered(link, token, key, Released::Released, links),
             Reply::NotHeld { token: 0, .. } => {
-                links.probe(link).handle_reply().then_some(()).ok_or(ProtocolError::UnknownAnswer.into())
+                links.probe(link).handle_reply().ok_or(ProtocolError::UnknownAnswer.into())
             }
             Reply::NotHeld { token, key } => releases.answered(link, token, key, Released::NotHeld, links),
             Reply::LeaderChanged { leader } => {

@@ -52,7 +52,7 @@ impl<'a> Keys<'a> {
     /// # Errors
     /// Returns [`InvalidKeys::Count`] or [`InvalidKeys::Order`].
     pub fn set(keys: Vec<KeyRef<'a>>) -> Result<Self, InvalidKeys> {
-        if let Some(at) = keys.windows(2).position(|pair| pair[0] >= pair[1]) {
+        if let Some(at) = keys.array_windows().position(|[key, next]| key >= next) {
             return Err(InvalidKeys::Order { at: at + 1 });
         }
         match keys[..] {

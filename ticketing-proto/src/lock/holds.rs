@@ -344,7 +344,7 @@ impl<X: Default> Holds<X> {
     pub(super) fn version(&self, key: KeyId) -> Version {
         let member = self.groups.newest(key).map(|member| member.token);
         let newest = member.or_else(|| Some(self.holder(key)?.token));
-        newest.map(|token| Version::of(token, self.holder_count(key))).unwrap_or_default()
+        newest.map_or_default(|token| Version::of(token, self.holder_count(key)))
     }
 
     /// Returns the key of a hold that is a member of a [group](Groups).

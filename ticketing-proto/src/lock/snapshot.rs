@@ -185,7 +185,7 @@ impl Holds {
     }
 
     fn read_finished(&mut self, input: &mut Input<'_>) -> Result<(), Malformed> {
-        if self.tombstones.push(input.request()?, 0) { Ok(()) } else { Err(Malformed::RequestId) }
+        self.tombstones.push(input.request()?, 0).ok_or(Malformed::RequestId)
     }
 
     /// Adds a key of the decoded hold `token`, and fails if its other holds do not admit that one.
@@ -241,6 +241,7 @@ mod tests {
     use crate::key::InvalidKeys;
     use crate::lock::{Command, Effect, Keys};
     use alloc::string::ToString;
+    use core::assert_matches;
 
     fn token(value: u64) -> Token {
         Token::new(value).unwrap()
@@ -404,7 +405,7 @@ mod tests {
             assert_eq!(error.to_string(), message);
         }
         let unordered = error_after(&|bytes| bytes[42] = 0xff);
-        assert!(matches!(unordered, Malformed::Keys(InvalidKeys::Key(_))), "{unordered:?}");
+        assert_matches!(unordered, Malformed::Keys(InvalidKeys::Key(_)));
         assert!(read(b"").is_err());
     }
 }

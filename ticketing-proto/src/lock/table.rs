@@ -404,7 +404,7 @@ impl<J: Journal> Locks for Table<J> {
     }
 
     fn take_notices(&mut self) -> Vec<Notice> {
-        self.events.as_mut().map(core::mem::take).unwrap_or_default()
+        self.events.as_mut().map_or_default(core::mem::take)
     }
 }
 

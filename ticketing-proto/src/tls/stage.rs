@@ -146,9 +146,8 @@ impl Stage {
         self.taken += len.min(self.shown.saturating_sub(self.taken));
         self.shown = 0;
         let mut plain = 0;
-        while let Some(record) = self.records.front().filter(|record| record.end <= self.taken) {
+        while let Some(record) = self.records.pop_front_if(|record| record.end <= self.taken) {
             plain += record.plain;
-            self.records.pop_front();
         }
         self.plain -= plain;
         if self.taken == self.sealed.len() {

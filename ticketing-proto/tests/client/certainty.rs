@@ -1,5 +1,6 @@
 //! Definite and indeterminate outcomes, and abandoned requests (`CA-3`, `CA-8` to `CA-11`, `CA-13`, `CO-1`).
 
+use std::assert_matches;
 use std::time::Duration;
 
 use ticketing_proto::client::{
@@ -286,7 +287,7 @@ fn a_grant_with_an_invalid_key_is_released() {
         let (id, request) = rig.acquire_on(first, "k", wait(secs(20)));
         let owner = request.owner().value() + u64::from(!is_ours);
         rig.data(first, &[&b"A"[..], &7_u64.to_be_bytes(), &owner.to_be_bytes(), b"k \n"].concat());
-        assert!(matches!(rig.peer(first).failure, Some(Failure::Protocol(ProtocolError::Reply(_)))));
+        assert_matches!(rig.peer(first).failure, Some(Failure::Protocol(ProtocolError::Reply(_))));
         assert_eq!(rig.error(id), AcquireError::Indeterminate);
         let expected = is_ours.then(|| Seen::Release { token: 7, key: "k".into() });
         assert_eq!(rig.peer(second).seen, Vec::from_iter(expected));
@@ -332,7 +333,7 @@ fn a_redirect_resends_only_live_requests() {
     rig.pass(Duration::ZERO);
     let error = rig.error(overdue);
     let why = "a definite timeout that reports that no server executed the request";
-    assert!(matches!(error, AcquireError::Timeout { unreached: Some(node) } if node.is_unserved()), "{why}");
+    assert_matches!(error, AcquireError::Timeout { unreached: Some(node) } if node.is_unserved(), "{why}");
     assert_eq!(rig.claim(alive), None);
     let before = rig.peer(second).seen.len();
     rig.pass(millis(9));
@@ -440,7 +441,7 @@ fn a_timeout_without_a_server_is_definite() {
     let mut rig = Rig::new(&["a:1"]);
     let id = rig.acquire("k", wait(secs(2)));
     rig.pass(secs(2));
-    assert!(matches!(rig.error(id), AcquireError::Timeout { unreached: Some(_) }));
+    assert_matches!(rig.error(id), AcquireError::Timeout { unreached: Some(_) });
     assert_eq!(rig.claim(id), None, "an outcome is given once");
     rig.pass(Duration::ZERO);
     assert_eq!(rig.broker.outstanding(), 0);

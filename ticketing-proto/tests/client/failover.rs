@@ -1,5 +1,7 @@
 //! Frozen leaders, stale leader hints, and leaders at addresses that are not configured.
 
+use std::assert_matches;
+
 use ticketing_proto::client::{AcquireError, AcquireId, Failure};
 use ticketing_proto::id::ConnectionId;
 use ticketing_proto::wire::{Reason, Reply};
@@ -91,7 +93,7 @@ fn a_corrected_hint_cancels_the_probe_timeout() {
     answer_probe(&mut rig, a);
     assert_eq!((rig.claim(id), rig.peer(a).failure), (None, None));
     answer_probe(&mut rig, a);
-    assert!(matches!(rig.peer(a).failure, Some(Failure::Protocol(_))), "no probe was outstanding");
+    assert_matches!(rig.peer(a).failure, Some(Failure::Protocol(_)), "no probe was outstanding");
 }
 
 #[test]

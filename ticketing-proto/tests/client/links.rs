@@ -1,5 +1,7 @@
 //! Connection handling: handshake, backoff, routing and malformed replies (`CC`, `AU-7`, `FR-10`, `RD`).
 
+use std::assert_matches;
+
 use ticketing_proto::client::{AcquireError, Broker, BrokerConfig, Failure, ProtocolError, Unreached};
 use ticketing_proto::id::Owner;
 use ticketing_proto::time::Instant;
@@ -77,11 +79,7 @@ fn a_malformed_reply_closes_the_connection() {
         let (mut rig, first) = Rig::ready();
         let (id, _) = rig.acquire_on(first, "k", wait(secs(20)));
         rig.data(first, malformed);
-        assert!(
-            matches!(rig.peer(first).failure, Some(Failure::Protocol(_))),
-            "{}",
-            malformed.escape_ascii()
-        );
+        assert_matches!(rig.peer(first).failure, Some(Failure::Protocol(_)), "{}", malformed.escape_ascii());
         assert_eq!(rig.error(id), AcquireError::Indeterminate);
         // Further input is ignored.
         rig.data(first, &[b'x'; 4096]);

@@ -1,5 +1,6 @@
 //! Memory use of holds and waiters, and its reclamation.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use ticketing_proto::checkpoint::Checkpoint;
@@ -148,7 +149,7 @@ fn a_16_key_waiter_uses_at_most_1200_bytes_and_frees_them() {
         let (connection, lease) = (ConnectionId::new(1), LeaseSecs::new(30).unwrap());
         table.acquire_set(Instant::ORIGIN, Acquire { connection, id, wait: None, lease }, &keys)
     };
-    assert!(matches!(ask(&mut table, 0), Some(Outcome::Granted(_))));
+    assert_matches!(ask(&mut table, 0), Some(Outcome::Granted(_)));
     let before = live_bytes();
     let waiters = 10_000;
     for id in 1..=waiters {
@@ -179,7 +180,7 @@ fn a_million_long_keys_are_reclaimed() {
                 assert!(release(&mut table, now, token.value(), key.as_key_ref()));
             }
         }
-        now = now + Duration::from_secs(300);
+        now = now + Duration::from_mins(5);
         pass(&mut table, now);
         assert_eq!(table.poll_timeout(), None, "no timer remains");
         let kept = live_bytes() - before;
@@ -292,10 +293,10 @@ fn an_extended_hold_takes_at_most_64_more_bytes_and_returns_them() {
         for number in 1..=130_000 {
             let key = key(16, number);
             if is_extended {
-                assert!(matches!(
+                assert_matches!(
                     acquire_extended(&mut table, number, key.as_key_ref()),
                     Status::Granted { .. }
-                ));
+                );
             } else {
                 take(&mut table, Instant::ORIGIN, 30, key.as_key_ref());
             }
@@ -322,7 +323,7 @@ fn extended_requests_for_one_key_do_not_allocate() {
         for number in numbers {
             let Status::Granted { grant, .. } = status else { panic!("{status:?}") };
             let (request, token) = (request_id(number), grant.token.value());
-            assert!(matches!(acquire_extended(&mut table, number + 1, key), Status::Queued(_)));
+            assert_matches!(acquire_extended(&mut table, number + 1, key), Status::Queued(_));
             assert_eq!(
                 execute(&mut table, &Operation::Renew { request, token, lease, key }),
                 Status::Renewed

@@ -1,5 +1,6 @@
 //! `Scope::drive` on a broker that is connected to a server.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use ticketing_proto::checkpoint::Checkpoint;
@@ -219,7 +220,7 @@ fn a_stopped_waiter_leaves_the_queue() {
     waiter.stop(world.now, "shutdown");
     assert_eq!(world.next(&mut waiter), Finish(ScopeOutcome::Cancelled));
     assert_eq!(world.end(&mut holder, Ok(())), Finish(ScopeOutcome::Succeeded));
-    assert!(matches!(world.run(at_least_once(), Ok(())), Finish(ScopeOutcome::Ran(_))));
+    assert_matches!(world.run(at_least_once(), Ok(())), Finish(ScopeOutcome::Ran(_)));
 }
 
 #[test]
@@ -230,14 +231,10 @@ fn a_wait_for_a_held_lock_has_a_definite_result_unless_the_call_is_strict() {
     for wait in [Duration::from_millis(300), secs(2), secs(10)] {
         let options = options().wait(wait);
         let mut job = Scope::job(world.now, "k", &options, at_least_once());
-        assert!(matches!(world.next(&mut job), Finish(ScopeOutcome::RunningElsewhere(Some(_)))), "{wait:?}");
+        assert_matches!(world.next(&mut job), Finish(ScopeOutcome::RunningElsewhere(Some(_))), "{wait:?}");
         let mut call = Scope::new(world.now, &["k"], &options);
-        assert!(
-            matches!(world.next(&mut call), Finish(ScopeOutcome::NotAcquired(error)) if error.is_timeout())
-        );
+        assert_matches!(world.next(&mut call), Finish(ScopeOutcome::NotAcquired(error)) if error.is_timeout());
         let mut strict = Scope::new(world.now, &["k"], &options.response_grace(Duration::ZERO));
-        assert!(
-            matches!(world.next(&mut strict), Finish(ScopeOutcome::NotAcquired(error)) if !error.is_certain())
-        );
+        assert_matches!(world.next(&mut strict), Finish(ScopeOutcome::NotAcquired(error)) if !error.is_certain());
     }
 }

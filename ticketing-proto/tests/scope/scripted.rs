@@ -1,5 +1,6 @@
 //! The machine alone, with each input given by the test.
 
+use std::assert_matches;
 use std::iter;
 
 use ticketing_proto::checkpoint::{Checkpoint, Report, RunResult};
@@ -67,7 +68,7 @@ impl Call {
                 actions = call.reply(Ok(recorded(NUMBER)));
             }
         }
-        assert!(matches!(actions[..], [Start { token: TOKEN, .. }]), "{actions:?}");
+        assert_matches!(actions[..], [Start { token: TOKEN, .. }]);
         call
     }
 

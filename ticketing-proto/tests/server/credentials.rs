@@ -1,5 +1,7 @@
 //! Named credentials on every protocol.
 
+use std::assert_matches;
+
 use ticketing_proto::server::{CloseReason, Credential, Credentials, InvalidCredential, Keyring, Wire};
 use ticketing_proto::wire::Reason;
 use ticketing_proto::wire::auth::Secret;
@@ -173,8 +175,8 @@ fn invalid_credentials_are_rejected() {
     assert_eq!(Credential::new("a\n", secret("s"), [""]), Err(InvalidCredential::Name));
     assert_eq!(Credential::new("a", secret(""), [""]), Err(InvalidCredential::EmptySecret));
     assert_eq!(Credential::new("a", secret("s"), [""; 0]), Err(InvalidCredential::Prefixes { count: 0 }));
-    assert!(matches!(Credential::new("a", secret("s"), ["a b"]), Err(InvalidCredential::Prefix(_))));
+    assert_matches!(Credential::new("a", secret("s"), ["a b"]), Err(InvalidCredential::Prefix(_)));
     let valid = Credential::new("a", secret("s"), [""]).unwrap();
-    assert!(matches!(Credentials::new(vec![valid.clone(); 2]), Err(InvalidCredential::SameSecret { .. })));
+    assert_matches!(Credentials::new(vec![valid.clone(); 2]), Err(InvalidCredential::SameSecret { .. }));
     assert_eq!(Credentials::new(vec![valid; 257]), Err(InvalidCredential::TooMany { count: 257 }));
 }

@@ -2,6 +2,8 @@
 
 mod crashes;
 
+use std::assert_matches;
+
 use ticketing_proto::key::{KeyRef, Keys};
 use ticketing_proto::limits::{Lease, LeaseSecs, Limits};
 use ticketing_proto::lock::{Checkpoints, Command, Holds, Malformed, TokenRange};
@@ -257,7 +259,7 @@ fn damaged_data_is_an_error_and_leaves_the_server_inactive() {
     for bytes in truncated.chain(flipped).chain([holds, [&disk[..], &[0]].concat()]) {
         let mut hub = Hub::new(START, config("", Limits::default())).unwrap();
         let error = hub.restore(START, Stored::Snapshot(&bytes)).unwrap_err();
-        assert!(matches!(error, Malformed::Truncated | Malformed::Checksum), "{error}");
+        assert_matches!(error, Malformed::Truncated | Malformed::Checksum);
         assert_eq!(hub.readiness(START), Err(NotReady::NotActive));
         assert!(hub.poll_store().is_none(), "the damaged data is not overwritten");
     }
@@ -313,14 +315,14 @@ fn in_parts_restored_holds_do_not_raise_the_persisted_lease() {
     let id = rig.login_extended();
     assert_eq!(rig.call(id, &acquire(1, 1, "other")), "", "the lease is not stored yet");
     let store = rig.poll_store().unwrap();
-    assert!(matches!(store, Store::Leases { longest, .. } if longest == secs(30)));
+    assert_matches!(store, Store::Leases { longest, .. } if longest == secs(30));
     assert_eq!(rig.readiness(), Ok(()));
     rig.stored(store, StoreResult::FailedWith(secs(0)));
     assert_eq!(rig.replies(id), "error id=1 reason=storage_failed");
     assert_eq!(rig.readiness(), Err(NotReady::NotRecorded));
     rig.advance(secs(1));
     let retry = rig.poll_store().unwrap();
-    assert!(matches!(retry, Store::Leases { longest, .. } if longest == secs(30)));
+    assert_matches!(retry, Store::Leases { longest, .. } if longest == secs(30));
     rig.stored(retry, StoreResult::Durable);
     assert_eq!(rig.readiness(), Ok(()));
 }
@@ -339,7 +341,7 @@ fn in_parts_a_slow_write_of_checkpoints_delays_no_lease() {
     assert_eq!(rig.replies(id), "unknown id=2");
     assert!(rig.poll_store().is_none(), "retries are paced");
     rig.advance(millis(500));
-    assert!(matches!(rig.poll_store(), Some(Store::Checkpoints { .. })));
+    assert_matches!(rig.poll_store(), Some(Store::Checkpoints { .. }));
 }
 
 #[test]

@@ -1,5 +1,7 @@
 //! Waiters whose client sends nothing (`XF-5`, `TR-11`).
 
+use std::assert_matches;
+
 use ticketing_proto::limits::Lease;
 use ticketing_proto::server::Wire;
 use ticketing_proto::wire::FromServer;
@@ -34,7 +36,7 @@ fn silent_waiters_on_any_number_of_connections_block_nothing_after_10_s() {
         rig.send(live, &base::acquire(200, 30, 7, "k"));
         rig.send(holder, &base::release(1, "k"));
         rig.advance(secs(15));
-        assert!(matches!(rig.take(live)[..], [b'A', ..]), "{keys}");
+        assert_matches!(rig.take(live)[..], [b'A', ..], "{keys}");
         assert!(dead.into_iter().all(|id| rig.is_open(id)), "TR-5");
         assert!(rig.server.hub().statistics().silent_waiters >= 5);
         rig.expect_no_leaks();

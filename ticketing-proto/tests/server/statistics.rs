@@ -1,5 +1,7 @@
 //! Statistics and readiness, checked against a scripted run.
 
+use std::assert_matches;
+
 use ticketing_proto::histogram::Histogram;
 use ticketing_proto::limits::Limits;
 use ticketing_proto::server::{HandshakeFailure, NotReady, Refused, Statistics, Wire};
@@ -79,7 +81,7 @@ fn statistics_match_a_scripted_run() {
     run.rig.eof(wrong);
     let silent = run.rig.connect();
     let gone = run.rig.connect();
-    assert!(matches!(run.rig.try_connect(), Err(Refused::Connections { .. })));
+    assert_matches!(run.rig.try_connect(), Err(Refused::Connections { .. }));
     run.rig.eof(gone);
     run.rig.advance(secs(10));
 

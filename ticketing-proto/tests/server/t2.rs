@@ -1,5 +1,7 @@
 //! The T2 protocol (`conformance/WIRES.md`).
 
+use std::assert_matches;
+
 use ticketing_proto::limits::{LeaseSecs, Limits};
 use ticketing_proto::server::{CloseReason, NodeNames, Nodes, Role, Wire, Wires};
 use ticketing_proto::wire::Reason;
@@ -127,7 +129,7 @@ fn w2_6_auth_and_role_errors_are_silent_except_redirects() {
         rig.pump();
         rig.expect_close(waiting, final_frame);
         let announced = rig.take(asking);
-        assert!(matches!(announced.first(), None | Some(b'L')));
+        assert_matches!(announced.first(), None | Some(b'L'));
         rig.send(asking, &release(1, "k"));
         rig.expect_close(asking, final_frame);
         rig.server.change(rig.now, |hub| hub.set_role(rig.now, Role::Active));

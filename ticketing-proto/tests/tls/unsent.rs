@@ -1,5 +1,7 @@
 //! When a client counts a request as unsent or possibly sent over TLS (CA-3).
 
+use std::assert_matches;
+
 use ticketing_proto::client::{AcquireError, Broker, Event};
 use ticketing_proto::id::ConnectionId;
 use ticketing_proto::wire::{Decoder, FromClient, Request};
@@ -202,7 +204,7 @@ fn replies_are_read_after_a_failed_write() {
     let grant = [b"A\0\0\0\0\0\0\0\x07\0\0\0\0\0\0\0", &[asked.owner().value() as u8][..], b"k\n"].concat();
     let grant = peer.seal(&grant);
     client.handle_data(START, id, &grant);
-    assert!(matches!(client.claim(START, asked), Some(Ok(_))));
+    assert_matches!(client.claim(START, asked), Some(Ok(_)));
     client.handle_eof(START, id);
     assert_eq!(client.claim(START, later), Some(Err(AcquireError::Indeterminate)));
 }

@@ -1,5 +1,7 @@
 //! The errors that client and server report for rejected certificates.
 
+use std::assert_matches;
+
 use rcgen::{BasicConstraints, ExtendedKeyUsagePurpose, IsCa, PKCS_ECDSA_P256_SHA256, PKCS_ED25519};
 use ticketing_proto::client::{AcquireError, Broker, Failure, ProtocolError};
 use ticketing_proto::id::ConnectionId;
@@ -48,7 +50,7 @@ fn connect_and_close(server_tls: ServerTls, client_tls: ClientTls) -> (Option<Fa
     }
     let outcome = client.claim(START, asked);
     let Some(Failure::Tls(reason)) = ends.0 else {
-        assert!(matches!(outcome, Some(Ok(_))), "{outcome:?}");
+        assert_matches!(outcome, Some(Ok(_)));
         return ends;
     };
     assert_eq!(outcome, None);
@@ -76,7 +78,7 @@ fn each_certificate_error_is_reported_on_both_sides() {
     let other = authority.identity(&["other"]);
     let ends = connect_and_close(other.server(time()), client());
     assert_eq!(ends.0, Some(Failure::Tls(TlsError::WrongName)));
-    assert!(matches!(ends.1, Some(CloseReason::Tls(TlsError::Refused { .. }))), "{ends:?}");
+    assert_matches!(ends.1, Some(CloseReason::Tls(TlsError::Refused { .. })), "{ends:?}");
 
     let for_clients = authority.sign(&["server"], |params| {
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];

@@ -41,7 +41,7 @@ fn describe(request: Request<'_>) -> String {
     match request {
         Request::Acquire(Acquire { id, stamp, request, attempt, wait, lease, label, keys, position }) => {
             let keys: Vec<_> = keys.as_slice().iter().map(|key| hex(key.as_bytes())).collect();
-            let position = position.map(|position| hex(&position.to_bytes())).unwrap_or_default();
+            let position = position.map_or_default(|position| hex(&position.to_bytes()));
             let (request, lease, label, keys) =
                 (request.expose_hex(), lease.secs(), hex(label.as_bytes()), keys.join(","));
             format!(
@@ -71,7 +71,7 @@ fn describe(request: Request<'_>) -> String {
             fields.replace("acquire", "acquire_limited")
         }
         Request::Query { id, wait, key, version } => {
-            let version = version.map(|version| version.to_string()).unwrap_or_default();
+            let version = version.map_or_default(|version| version.to_string());
             format!("query id={id} wait={wait} key={} version={version}", hex(key.as_bytes()))
         }
         Request::Stop { id, query } => format!("stop id={id} query={query}"),

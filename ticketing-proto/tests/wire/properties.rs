@@ -142,7 +142,7 @@ fn pieces<'a>(stream: &'a [u8], cuts: &[Index]) -> Vec<&'a [u8]> {
     let mut at: Vec<usize> = cuts.iter().map(|cut| cut.index(stream.len() + 1)).collect();
     at.extend([0, stream.len()]);
     at.sort_unstable();
-    at.windows(2).map(|pair| &stream[pair[0]..pair[1]]).collect()
+    at.array_windows().map(|&[start, end]| &stream[start..end]).collect()
 }
 
 /// Checks that splitting does not affect decoding, and that accepted frames encode to their original bytes.

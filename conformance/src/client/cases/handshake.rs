@@ -105,7 +105,7 @@ fn expect_correct_response(harness: &Harness) -> Verdict {
         Event::Responded { is_correct, .. } => Some(*is_correct),
         _ => None,
     })?;
-    if is_correct { Ok(()) } else { Err(Stop::failed("an incorrect response", "the response")) }
+    is_correct.ok_or_else(|| Stop::failed("an incorrect response", "the response"))
 }
 
 fn responds_to(harness: &mut Harness, secret: Option<&str>, nonce: &str) -> Verdict {

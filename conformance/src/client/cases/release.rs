@@ -234,7 +234,7 @@ fn before_acquires(harness: &mut Harness) -> Verdict {
         Event::Acquire(_) => Some(false),
         _ => None,
     })?;
-    if is_release { Ok(()) } else { Err(Stop::late("an acquire sent first", "the release sent first")) }
+    is_release.ok_or_else(|| Stop::late("an acquire sent first", "the release sent first"))
 }
 
 fn not_starved(harness: &mut Harness) -> Verdict {

@@ -75,7 +75,7 @@ impl Request {
                     b'C' | b'W' => Op::Cancel,
                     _ => return None,
                 };
-                let key = frame.keys.first().map_or(&[][..], Vec::as_slice);
+                let key = frame.keys.first().map_or_default(Vec::as_slice);
                 Some(Self {
                     id: u128::from_be_bytes(frame.request_id),
                     token: frame.token,

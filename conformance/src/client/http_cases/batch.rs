@@ -67,7 +67,7 @@ const COUNT: usize = 12;
 fn open(harness: &mut Harness) -> Verdict {
     harness.open_http(1)?;
     harness.servers.show_first_copies(true);
-    harness.servers.has_seen_batch().then_some(()).ok_or_else(|| Stop::not_run("the client sends no batches"))
+    harness.servers.has_seen_batch().ok_or_else(|| Stop::not_run("the client sends no batches"))
 }
 
 fn next_copy(harness: &Harness, key: &str) -> Result<HttpRequest, Stop> {

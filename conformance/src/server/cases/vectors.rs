@@ -131,8 +131,7 @@ fn responses(context: &mut CaseContext) -> Verdict {
 fn extended_requests(context: &mut CaseContext, file: &str, features: u16) -> Verdict {
     let mut count = 0;
     for vector in Vector::parse(file) {
-        let refusal =
-            vector.one("frame").strip_prefix("refused ").and_then(|rest| rest.strip_suffix(" id=1"));
+        let refusal = vector.one("frame").strip_circumfix("refused ", " id=1");
         let fatal = vector.one("end").strip_prefix("fatal ");
         if vector.one("side") != "client" || !vector.one("selected").is_empty() {
             continue;

@@ -109,7 +109,7 @@ impl Workload {
         let mut lines: Vec<_> = faults.map(|(at, call)| (at, "hook".to_owned(), call)).collect();
         for record in shown {
             let after = |at: Instant| format!("after {:.3} ms", (at - record.began).as_secs_f64() * 1000.0);
-            let queued = record.queued.map(|at| format!(", queued {}", after(at))).unwrap_or_default();
+            let queued = record.queued.map_or_default(|at| format!(", queued {}", after(at)));
             let mark = if is_evidence(record) { "(!) " } else { "" };
             let text = format!("{mark}{record} ({}{queued})", after(record.ended));
             lines.push((record.began, format!("C{}", record.client), text));

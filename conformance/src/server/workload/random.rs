@@ -1,5 +1,6 @@
 //! Clients that contend for a few locks with random requests of every offered kind.
 
+use std::mem::DropGuard;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{PoisonError, RwLock, RwLockWriteGuard};
 use std::thread;
@@ -53,7 +54,8 @@ impl Clients {
                 scope.spawn(|| client.run(&clients))
             };
             let threads: Vec<_> = sessions.map(start).collect();
-            let stopper = Stopper(&clients);
+            // A panic must not leave the clients running.
+            let stopper = DropGuard::new(&clients.should_stop, |flag| flag.store(true, Ordering::Relaxed));
             let mut verdicts = vec![meanwhile(&clients)];
             drop(stopper);
             verdicts
@@ -67,15 +69,6 @@ impl Clients {
     /// Waits until the clients hold nothing, and keeps them idle until the guard is dropped.
     pub(crate) fn hold_back(&self) -> RwLockWriteGuard<'_, ()> {
         self.activity.write().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-/// Stops the clients when dropped, so that a panic does not leave them running.
-struct Stopper<'a>(&'a Clients);
-
-impl Drop for Stopper<'_> {
-    fn drop(&mut self) {
-        self.0.should_stop.store(true, Ordering::Relaxed);
     }
 }
 

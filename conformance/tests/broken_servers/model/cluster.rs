@@ -46,7 +46,7 @@ impl Member {
         let leader = self.view.lock().unwrap().serving_leader();
         match self.fault {
             Some(Fault::AnnouncesItself) if leader.is_some() => self.addresses[self.at].clone(),
-            _ => leader.map_or_else(String::new, |leader| self.addresses[leader].clone()),
+            _ => leader.map_or_default(|leader| self.addresses[leader].clone()),
         }
     }
 

@@ -74,7 +74,7 @@ fn key(config: Config, body: &[u8], is_release: bool) -> Result<Vec<u8>, (&'stat
         return Err(("bad_key", config.has(Fault::BadKeyCloses)));
     }
     Ok(match config.fault {
-        Some(Fault::StripsCarriageReturn) => body.strip_suffix(b"\r").unwrap_or(body).to_vec(),
+        Some(Fault::StripsCarriageReturn) => body.trim_suffix(b"\r").to_vec(),
         Some(Fault::FoldsCase) => body.to_ascii_lowercase(),
         Some(Fault::StopsAtNul) => body.split(|&byte| byte == 0).next().unwrap_or(body).to_vec(),
         _ => body.to_vec(),

@@ -291,5 +291,5 @@ pub(super) fn text(value: &Value) -> String {
 /// Reads a file without its trailing newline. The file is gone once its case has ended.
 fn read_line(path: &str) -> String {
     let contents = fs::read_to_string(path).unwrap_or_default();
-    contents.strip_suffix('\n').unwrap_or(&contents).to_owned()
+    contents.trim_suffix('\n').to_owned()
 }

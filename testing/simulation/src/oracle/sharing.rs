@@ -16,7 +16,7 @@ pub(super) struct Watch {
 
 impl Oracle {
     fn shares(&self, key: &str) -> Vec<Share> {
-        self.model().map(|model| model.shares(key.as_bytes())).unwrap_or_default()
+        self.model().map_or_default(|model| model.shares(key.as_bytes()))
     }
 
     /// Checks a new ticket against the others of its key, by what their clients were told (`SH-2`, `SH-4`).

@@ -237,7 +237,7 @@ impl Run {
                     return self.broker.handle_disconnected(self.now, id);
                 }
                 peer.was_challenge = true;
-                let features = parse_challenge(line).map(offered).unwrap_or_default();
+                let features = parse_challenge(line).map_or_default(offered);
                 if features.contains(Features::EXTENDED) && self.allows_extension {
                     peer.extended = Some(extended::Peer::new(features));
                     peer.response_left += b" AB".len();
@@ -361,7 +361,7 @@ impl Run {
 
     /// Advances time without further input, and checks that every call and then the close complete.
     fn finish(mut self) {
-        self.pass(Duration::from_secs(300));
+        self.pass(Duration::from_mins(5));
         assert!(self.calls.is_empty() && self.extended.calls.is_empty(), "some calls did not complete");
         self.broker.close(self.now);
         self.turn();

@@ -1,5 +1,7 @@
 //! The codec of the extended protocol.
 
+use std::assert_matches;
+
 use arbitrary::Unstructured;
 use ticketing_proto::lock::Checkpoints;
 use ticketing_proto::sharing::{Blocker, KeyState};
@@ -65,7 +67,7 @@ fn holders_round_trip(blocker: &Blocker, mut state: KeyState) {
     extended::encode_holders(2, &state, &mut bytes);
     let (mut decoder, mut input) = (Decoder::<FromServer>::with_features(Features::SHARING), &bytes[..]);
     let first = Reply::parse(decoder.next(&mut input).unwrap().unwrap());
-    assert!(matches!(first, Ok(Reply::Blocked { id: 1, blocker: sent }) if sent.decode() == *blocker));
+    assert_matches!(first, Ok(Reply::Blocked { id: 1, blocker: sent }) if sent.decode() == *blocker);
     let second = Reply::parse(decoder.next(&mut input).unwrap().unwrap());
     let Ok(Reply::Holders { id: 2, state: sent }) = second else { panic!("{second:?}") };
     let sent = sent.decode();

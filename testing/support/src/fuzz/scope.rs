@@ -205,7 +205,7 @@ impl Driver {
                 false => Work::Failed,
             };
         }
-        self.scope.handle_work_end(now, if is_success { Ok(()) } else { Err("error") });
+        self.scope.handle_work_end(now, is_success.ok_or("error"));
     }
 
     fn stop(&mut self) {

@@ -5,6 +5,7 @@
 //! exceed a limit or share a slot, that queries and advances see only committed state, that each request completes
 //! once, that no grant follows the definite failure of a shared request, and that nothing leaks.
 
+use std::assert_matches;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -461,7 +462,7 @@ impl Run {
                 }
             }
             (Status::TimedOut, Some(copy)) if copy.request.is_some() && self.is_exact => {
-                assert!(matches!(detail, Some(Detail::Blocker(_))), "SH-13");
+                assert_matches!(detail, Some(Detail::Blocker(_)), "SH-13");
                 Reply::Other(status)
             }
             _ => Reply::Other(status),

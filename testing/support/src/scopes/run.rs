@@ -110,7 +110,7 @@ impl Run {
 
     fn end_work(&mut self, now: Instant, work: &Work) -> Progress {
         let is_success = self.script.is_success;
-        self.scope.handle_work_end(now, if is_success { Ok(()) } else { Err("error") });
+        self.scope.handle_work_end(now, is_success.ok_or("error"));
         Progress::WorkEnded { is_success, has_ticket: now < work.valid_until && !self.is_closing }
     }
 

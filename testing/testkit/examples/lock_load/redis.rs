@@ -35,6 +35,6 @@ impl Locker for Session {
 
     async fn unlock(&mut self, key: &str, holder: Self::Guard) -> Result<()> {
         let is_released: bool = self.unlock.key(key).arg(&holder).invoke_async(&mut self.connection).await?;
-        if is_released { Ok(()) } else { Err("a lock was lost".into()) }
+        is_released.ok_or_else(|| "a lock was lost".into())
     }
 }

@@ -98,7 +98,7 @@ impl Report {
 fn main() -> Result<()> {
     let args = Args::parse();
     let is_met = if args.is_isolated { run(&args)? } else { run_each_isolated(&args)? };
-    if is_met { Ok(()) } else { Err("a target was missed".into()) }
+    is_met.ok_or_else(|| "a target was missed".into())
 }
 
 fn names<T: ValueEnum>(selected: &[T]) -> Vec<String> {

@@ -88,7 +88,7 @@ impl Site {
                 let is_candidate = |&id: &usize| id != leader && id != self.follower;
                 let successor = IDS.into_iter().find(is_candidate).ok_or("no successor")?;
                 let output = self.cluster.admin(leader, &format!("cluster transfer --yes {successor}"));
-                if output.status.success() { Ok(()) } else { Err(format!("{output:?}").into()) }
+                output.status.success().ok_or_else(|| format!("{output:?}").into())
             }
             Fault::Kill => {
                 self.peak_megabytes = self.peak_megabytes()?;
@@ -113,7 +113,7 @@ impl Site {
                 continue;
             }
             let status = fs::read_to_string(format!("/proc/{}/status", process.id()))?;
-            let kib = status.lines().find_map(|line| line.strip_prefix("VmHWM:")?.strip_suffix("kB"));
+            let kib = status.lines().find_map(|line| line.strip_circumfix("VmHWM:", "kB"));
             let kib: f64 = kib.ok_or("a node has exited")?.trim().parse()?;
             peak = peak.max(kib * 1024.0 / 1e6);
         }

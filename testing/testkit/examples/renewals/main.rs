@@ -32,7 +32,7 @@ const SAMPLED: usize = 10_000;
 const SAMPLE_RUN: usize = 10;
 const SETTLING_TIME: Duration = Duration::from_secs(3);
 /// The longest wait for every node to take a snapshot.
-const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(600);
+const SNAPSHOT_TIMEOUT: Duration = Duration::from_mins(10);
 
 #[derive(Parser)]
 struct Args {
@@ -153,7 +153,7 @@ async fn find_leader(cluster: &Cluster) -> Result<usize> {
 /// Returns the peak resident memory of a process.
 fn megabytes(process: u32) -> Result<f64> {
     let status = fs::read_to_string(format!("/proc/{process}/status"))?;
-    let kib = status.lines().find_map(|line| line.strip_prefix("VmHWM:")?.strip_suffix("kB"));
+    let kib = status.lines().find_map(|line| line.strip_circumfix("VmHWM:", "kB"));
     Ok(kib.ok_or("a node has exited")?.trim().parse::<f64>()? * 1024.0 / 1e6)
 }
 

@@ -102,8 +102,8 @@ fn bars(event: &Event, is_evidence: bool) -> Vec<(u64, u64, &'static str)> {
 fn describe(event: &Event) -> String {
     match event {
         Event::Call(Call { id, client, keys, result, work, job, .. }) => {
-            let token = work.map(|work| format!(", token {}/{}", work.token, work.slot)).unwrap_or_default();
-            let number = job.map(|job| format!(" #{}", job.number)).unwrap_or_default();
+            let token = work.map_or_default(|work| format!(", token {}/{}", work.token, work.slot));
+            let number = job.map_or_default(|job| format!(" #{}", job.number));
             format!("call {id}, client {client}, {}{number}: {result:?}{token}", keys.join("+"))
         }
         Event::Pause(pause) => format!("client {} paused", pause.client),

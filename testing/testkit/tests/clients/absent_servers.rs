@@ -1,6 +1,7 @@
 //! A client's warnings while no server is available. The log subscriber is global, so each test has its own
 //! process.
 
+use std::assert_matches;
 use std::net::TcpListener;
 use std::path::Path;
 use std::sync::Mutex;
@@ -54,6 +55,6 @@ fn assert_logs_once(log: &Path, adapter: Adapter, address: &str, cause: &str) {
     wait_until(&|| !warnings().is_empty());
     let failed = client.stats().failed_sessions;
     wait_until(&|| client.stats().failed_sessions > failed + 1);
-    assert!(matches!(&warnings()[..], [line] if line.contains(cause)), "{:?}", warnings());
+    assert_matches!(&warnings()[..], [line] if line.contains(cause));
     block_on(client.close());
 }

@@ -1,6 +1,7 @@
 //! A mock server that grants every acquire and records it in a ledger.
 
 use std::collections::BTreeMap;
+use std::mem::DropGuard;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -86,7 +87,9 @@ impl Automatic {
             let server = self.clone();
             number += 1;
             connections.spawn(async move {
-                let _open = Open::new(&server);
+                server.ledger.lock().expect("not poisoned").open += 1;
+                let _open =
+                    DropGuard::new(&server.ledger, |ledger| ledger.lock().expect("not poisoned").open -= 1);
                 server.pause(pace(number)).await;
                 if peer.try_greet().await.is_err() {
                     return;
@@ -134,21 +137,5 @@ impl Automatic {
                 peer.try_send(&reply.encode()).await
             }
         }
-    }
-}
-
-/// A guard that counts a connection as open.
-struct Open<'a>(&'a Automatic);
-
-impl<'a> Open<'a> {
-    fn new(server: &'a Automatic) -> Self {
-        server.ledger.lock().expect("not poisoned").open += 1;
-        Self(server)
-    }
-}
-
-impl Drop for Open<'_> {
-    fn drop(&mut self) {
-        self.0.ledger.lock().expect("not poisoned").open -= 1;
     }
 }

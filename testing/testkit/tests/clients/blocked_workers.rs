@@ -1,6 +1,5 @@
 //! A task blocks one worker of the client's runtime, while the other workers are idle.
 
-use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
@@ -51,7 +50,7 @@ fn block_in_the_work<R: Runtime>(address: SocketAddr, prepare: impl FnOnce(&Clie
         let options = options();
         let work = async |ticket: &Ticket| {
             prepare(&client);
-            Ok::<_, Infallible>(block_during_renewals(ticket))
+            Ok::<_, !>(block_during_renewals(ticket))
         };
         sender.send(client.with_lock(&["k"], &options, work).await).unwrap();
     });

@@ -1,5 +1,6 @@
 //! The blocking API of `ticketing-mio`.
 
+use std::assert_matches;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
@@ -61,7 +62,7 @@ fn close_wakes_blocked_callers() {
     client.wait_ready().expect("the client is open");
     client.begin_close();
     let error = waiting.join().expect("no panic").expect_err("the client is closed");
-    assert!(matches!(error, AcquireError::Closed | AcquireError::Indeterminate), "{error}");
+    assert_matches!(error, AcquireError::Closed | AcquireError::Indeterminate);
     drop(holder);
     client.close();
     client.wait_ready().expect_err("the client is closed");

@@ -1,5 +1,6 @@
 //! A `ticketing-mio` client embedded in an application's event loop.
 
+use std::assert_matches;
 use std::io::{self, Write as _};
 use std::net::TcpListener;
 use std::sync::Arc;
@@ -109,7 +110,7 @@ fn tickets_outlive_their_loop() {
     drop(dropped);
     // Each result is ready immediately, so no call waits for a reply or a timeout.
     assert_eq!(released.begin_release().claim(), Some(Err(ReleaseError::Unconfirmed)));
-    assert!(matches!(client.begin("late", OPTIONS).claim(), Some(Err(AcquireError::Closed))));
+    assert_matches!(client.begin("late", OPTIONS).claim(), Some(Err(AcquireError::Closed)));
     // Only the loop runs timeouts, so a close that waited would never return.
     client.close();
 }

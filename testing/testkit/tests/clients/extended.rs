@@ -1,5 +1,6 @@
 //! Renewal, loss and key sets on every adapter, against a real server.
 
+use std::assert_matches;
 use std::sync::mpsc;
 use std::thread;
 use std::time::Duration;
@@ -93,7 +94,7 @@ async fn a_ticket_keeps_renewing_after_its_client_is_dropped(adapter: Adapter) {
     drop(client);
     assert_eq!(ticket.renew_for(Duration::from_secs(200)).await, Ok(ticket.expires_at()));
     assert!(ticket.remaining() > Duration::from_secs(100));
-    assert!(matches!(ticket.renew_for(Duration::MAX).await, Err(CallError::UnsupportedDuration(_))));
+    assert_matches!(ticket.renew_for(Duration::MAX).await, Err(CallError::UnsupportedDuration(_)));
 }
 
 async fn closing_the_client_stops_renewal_and_the_ticket_expires(adapter: Adapter) {

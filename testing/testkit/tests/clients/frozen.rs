@@ -1,5 +1,6 @@
 //! A client with one DNS name fails over from addresses that accept connections but do not respond.
 
+use std::assert_matches;
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -60,7 +61,7 @@ async fn leaves_a_node_that_stops_after_the_handshake(adapter: Adapter) {
     let client = client(adapter, [greeting_node(adapter, b"").await, leader.port()]);
     soon(async {
         while let Err(error) = client.acquire("k", OPTIONS.wait(Duration::from_secs(1))).await {
-            assert!(matches!(error, AcquireError::Indeterminate | AcquireError::Timeout { .. }), "{error}");
+            assert_matches!(error, AcquireError::Indeterminate | AcquireError::Timeout { .. });
         }
     })
     .await;

@@ -1,8 +1,9 @@
 //! Scoped calls while their client cannot reach the server.
 
-use std::convert::Infallible;
+use std::assert_matches;
 use std::future::{pending, ready};
 use std::io;
+use std::mem::DropGuard;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::sync::{Arc, Mutex, mpsc};
@@ -10,7 +11,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use async_io::Timer;
-use ticketing_host::client::{Client, LockError, OnceError, OnceOptions, Ticket};
+use ticketing_host::client::{Client, LockError, OnceError, OnceOptions};
 use ticketing_proto::client::{CallError, LockOptions, Loss};
 use ticketing_proto::tls::rustls::pki_types::UnixTime;
 use ticketing_proto::tls::rustls::time_provider::{DefaultTimeProvider, TimeProvider};
@@ -90,7 +91,7 @@ async fn a_release_that_is_delayed_past_the_lease_is_not_a_loss(adapter: Adapter
         relay.cut();
         until(|| !client.is_ready()).await;
         cut_off.send(()).unwrap();
-        Ok::<_, Infallible>("done")
+        Ok::<_, !>("done")
     });
     let rival = async {
         is_cut_off.await.unwrap();
@@ -109,12 +110,6 @@ fn longest_grace() -> LockOptions {
 }
 
 async fn work_is_cancelled_while_its_lock_is_still_held(adapter: Adapter) {
-    struct NoteRemaining<'a>(&'a Ticket, &'a mut Duration);
-    impl Drop for NoteRemaining<'_> {
-        fn drop(&mut self) {
-            *self.1 = self.0.remaining();
-        }
-    }
     let server = Running::start(Adapter::Mio);
     let relay = Relay::to(server.address());
     let name = Name::default();
@@ -123,9 +118,9 @@ async fn work_is_cancelled_while_its_lock_is_still_held(adapter: Adapter) {
     let options = longest_grace();
     let mut remaining = Duration::ZERO;
     let call = client.with_lock(&["k"], &options, async |ticket| {
-        let _guard = NoteRemaining(ticket, &mut remaining);
+        let _guard = DropGuard::new(ticket, |ticket| remaining = ticket.remaining());
         freeze(&relay);
-        pending::<Result<(), Infallible>>().await
+        pending::<Result<(), !>>().await
     });
     let error = soon(call).await.unwrap_err();
     assert_eq!(error.to_string(), "the lock was lost: no renewal was confirmed in time");
@@ -156,9 +151,9 @@ fn the_signal_is_final_but_the_ticket_renews_until_the_work_has_ended() {
     let relay = Relay::to(server.address());
     let result = blocking(&relay).with_lock(&["k"], &longest_grace(), |ticket, stop| {
         outlast_an_outage(&relay, ticket, stop);
-        Ok::<_, Infallible>(())
+        Ok::<_, !>(())
     });
-    assert!(matches!(result, Err(LockError::Lost { loss: Loss::Expired, .. })), "{result:?}");
+    assert_matches!(result, Err(LockError::Lost { loss: Loss::Expired, .. }));
 }
 
 #[test]
@@ -170,10 +165,10 @@ fn a_signalled_job_is_not_recorded() {
         freeze(&relay);
         stop.wait();
         assert_eq!(ticket.loss(), None);
-        Ok::<_, Infallible>(())
+        Ok::<_, !>(())
     });
     // An advance that was sent would be unconfirmed.
-    assert!(matches!(result, Err(OnceError::Unrecorded { cause: CallError::NotHeld, .. })), "{result:?}");
+    assert_matches!(result, Err(OnceError::Unrecorded { cause: CallError::NotHeld, .. }));
 }
 
 /// Holds a lock until it has been renewed after `disturb`.
@@ -182,7 +177,7 @@ async fn renews_after(client: &Client, disturb: impl FnOnce()) {
     let call = client.with_lock(&["k"], &options, async |ticket| {
         disturb();
         until(|| ticket.expires_at() > ticket.valid_until()).await;
-        Ok::<_, Infallible>(())
+        Ok::<_, !>(())
     });
     assert_eq!(soon(call).await, Ok(()));
 }
@@ -311,26 +306,22 @@ fn a_blocked_handshake_does_not_delay_the_signal_of_blocking_work() {
         stop.wait();
         Err::<(), _>(site.unblock())
     });
-    assert!(matches!(result, Err(LockError::Lost { work_error: Some(true), .. })), "{result:?}");
+    assert_matches!(result, Err(LockError::Lost { work_error: Some(true), .. }));
 }
 
 #[test]
 fn a_blocked_handshake_does_not_delay_the_cancellation_of_async_work() {
-    struct UnblockOnDrop<'a>(&'a Blockable);
-    impl Drop for UnblockOnDrop<'_> {
-        fn drop(&mut self) {
-            assert!(self.0.unblock(), "the work was cancelled only after the handshake");
-        }
-    }
     let site = Blockable::start();
     let client = ticketing_testkit::client::Client::Mio(site.client.clone());
     let options = with_lease(3);
     let call = client.with_lock(&["k"], &options, async |_| {
-        let _guard = UnblockOnDrop(&site);
+        let _guard = DropGuard::new(&site, |site| {
+            assert!(site.unblock(), "the work was cancelled only after the handshake");
+        });
         site.block();
-        pending::<Result<(), Infallible>>().await
+        pending::<Result<(), !>>().await
     });
-    assert!(matches!(block_on(call), Err(LockError::Lost { .. })));
+    assert_matches!(block_on(call), Err(LockError::Lost { .. }));
 }
 
 #[test]

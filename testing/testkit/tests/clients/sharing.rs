@@ -1,5 +1,6 @@
 //! Semaphores, read-write locks, explained timeouts and watches on every adapter, against a real server.
 
+use std::assert_matches;
 use std::net::SocketAddr;
 use std::pin::pin;
 use std::task::{Context, Waker};
@@ -121,7 +122,7 @@ async fn a_timeout_reports_the_clients_own_ticket_and_a_reserved_key(adapter: Ad
     let (_server, client) = server_and_client(adapter);
     let _held = hold(&client, "a", NOW).await;
     let own = client.acquire_with(&["a"], &NOW.explain_timeout()).await.unwrap_err();
-    assert!(matches!(own, AcquireError::Blocked { is_own: true, .. }), "{own}");
+    assert_matches!(own, AcquireError::Blocked { is_own: true, .. });
 
     let _set = client.acquire_with(&["a", "b"], &NOW.wait(TEST_TIMEOUT));
     queued(&client, "b", 1).await;
@@ -203,5 +204,5 @@ fn the_blocking_client_watches_with_an_iterator() {
     assert_eq!(tickets.each_ref().map(ticketing_mio::Ticket::slot), [0, 1]);
     let full = watch.by_ref().map(Result::unwrap).find(|state| state.holder_count == 2).unwrap();
     assert_eq!(client.holders("k").unwrap().version, full.version);
-    assert!(matches!(Vec::from_iter(client.watch("a b"))[..], [Err(CallError::InvalidKey(_))]));
+    assert_matches!(Vec::from_iter(client.watch("a b"))[..], [Err(CallError::InvalidKey(_))]);
 }

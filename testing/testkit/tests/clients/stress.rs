@@ -1,5 +1,6 @@
 //! Trouble inside the client's own process is not blamed on the server, and leaks nothing.
 
+use std::assert_matches;
 use std::pin::pin;
 use std::sync::Arc;
 use std::task::{Context, Wake, Waker};
@@ -110,7 +111,7 @@ fn the_thread_limit_hides_no_loss_and_does_no_lasting_harm() {
         stop.wait();
         setrlimit(Resource::RLIMIT_NPROC, soft, hard)
     });
-    assert!(matches!(result, Err(LockError::Lost { work_error: None, .. })), "{result:?}");
+    assert_matches!(result, Err(LockError::Lost { work_error: None, .. }));
     let _server = start();
     drop(client.acquire_with(&["k"], &options()).unwrap());
 }

@@ -1,8 +1,10 @@
 //! Mutation tests of the extension, sharing, checkpoint and job cases. A mutant is a real server or client whose frames are
 //! rewritten in transit.
 
+use std::assert_matches;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, BufRead as _, BufReader, Read, Write as _};
+use std::mem::DropGuard;
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::sync::atomic::{AtomicU8, Ordering};
 use std::sync::{Arc, Mutex, mpsc};
@@ -398,22 +400,12 @@ fn cancel_again() -> Edit {
 /// Raises the stamps of a connection's acquires to the last stamp of one earlier connection that has closed.
 fn inherit_stamp() -> Edit {
     static LEFT_BEHIND: Mutex<Vec<u8>> = Mutex::new(Vec::new());
-    struct Stamp(u8);
-    impl Stamp {
-        fn raise(&mut self, stamp: u8) -> u8 {
-            self.0 = self.0.max(stamp);
-            self.0
-        }
-    }
-    impl Drop for Stamp {
-        fn drop(&mut self) {
-            LEFT_BEHIND.lock().unwrap().push(self.0);
-        }
-    }
-    let mut stamp = Stamp(LEFT_BEHIND.lock().unwrap().pop().unwrap_or(0));
+    let inherited = LEFT_BEHIND.lock().unwrap().pop().unwrap_or(0);
+    let mut stamp = DropGuard::new(inherited, |stamp| LEFT_BEHIND.lock().unwrap().push(stamp));
     Box::new(move |mut frame| {
         if frame.op == b'A' {
-            frame.fields[3] = stamp.raise(frame.fields[3]);
+            *stamp = frame.fields[3].max(*stamp);
+            frame.fields[3] = *stamp;
         }
         vec![frame]
     })
@@ -813,7 +805,7 @@ fn the_audit_after_a_fault_detects_lost_state() {
                 });
                 let report = suite.secret(SECRET).seed(seed()).pause(pause, resume).select(selection).run();
                 let outcome = &report.cases[0].outcome;
-                assert!(matches!(outcome, Outcome::Failed(it) if it.got.contains(violation)), "{report}");
+                assert_matches!(outcome, Outcome::Failed(it) if it.got.contains(violation), "{report}");
             });
         }
     });

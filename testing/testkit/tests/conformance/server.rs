@@ -97,7 +97,7 @@ fn run_plain(
         .also(server::Wire::T2, move || server::tcp(t2))
         .subject(format!("{flavour:?}"))
         .secret(secret);
-    let limits = limits.as_ref().map(as_stated).unwrap_or_default();
+    let limits = limits.as_ref().map_or_default(as_stated);
     run_suite(&server, suite.limits(limits).select(selection))
 }
 

@@ -1,5 +1,6 @@
 //! Behaviour common to every client and server pair.
 
+use std::assert_matches;
 use std::io::{Read as _, Write as _};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
@@ -132,8 +133,9 @@ fn a_killed_server_restarts_without_its_holds() {
         let ticket = acquire_anew(&client);
         assert_ne!(ticket.token(), held.token());
         let released = held.release();
-        assert!(
-            matches!(released, Ok(Released::NotHeld) | Err(ReleaseError::Unconfirmed)),
+        assert_matches!(
+            released,
+            Ok(Released::NotHeld) | Err(ReleaseError::Unconfirmed),
             "the restarted server knows the old hold: {released:?}"
         );
         assert_eq!(ticket.release(), Ok(Released::Released));

@@ -1,5 +1,7 @@
 //! Reloading certificates and secrets while the server runs.
 
+use std::assert_matches;
+use std::mem::DropGuard;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::thread;
@@ -88,15 +90,6 @@ fn recording_tls() -> (ClientTls, Seen) {
     (ClientTls::new(Arc::new(config)), seen)
 }
 
-/// A guard that sets its flag on drop.
-struct SetOnDrop<'a>(&'a AtomicBool);
-
-impl Drop for SetOnDrop<'_> {
-    fn drop(&mut self) {
-        self.0.store(true, Ordering::Relaxed);
-    }
-}
-
 /// The clients reconnect for every operation and cache TLS sessions. Each must see every new certificate, and
 /// no acquire may fail.
 #[test]
@@ -146,7 +139,7 @@ fn change_certificates(kind: ServerKind, clients: usize, changes: usize) {
             }));
         }
         // Stop the clients even on a panic, or the scope would never return.
-        let _end = SetOnDrop(is_over);
+        let _end = DropGuard::new(is_over, |flag| flag.store(true, Ordering::Relaxed));
         for _ in 0..changes {
             let next = AUTHORITY.identity(&["127.0.0.1"]);
             let expected = CertificateDer::from_pem_slice(next.certificate.as_bytes()).expect("PEM");
@@ -174,7 +167,7 @@ fn a_new_secret_applies_only_to_new_connections() {
         eventually("the old secret is refused", || {
             let late = connect(pair.security.secret());
             let refused = late.acquire("k", OPTIONS).err();
-            assert!(matches!(refused, None | Some(AcquireError::Auth)), "{refused:?}");
+            assert_matches!(refused, None | Some(AcquireError::Auth));
             refused.is_some() && late.last_failure() == Some(Failure::Auth)
         });
         drop(connect("another-horse-battery").acquire("k", OPTIONS).expect("the key is free"));

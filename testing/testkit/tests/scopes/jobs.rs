@@ -1,5 +1,6 @@
 //! The results and due times that `once` records (`JB-6` to `JB-9`).
 
+use std::assert_matches;
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, Mutex};
@@ -27,7 +28,7 @@ on_each_adapter! {
     expect_next_needs_a_valid_delay_and_a_server_with_jobs,
 }
 
-const DAY: Duration = Duration::from_secs(86_400);
+const DAY: Duration = Duration::from_hours(24);
 
 /// A server whose disk fails while it is `None`.
 pub(crate) struct Service {
@@ -159,10 +160,7 @@ async fn work_that_reaches_its_maximum_hold_is_a_failure() {
         std::future::pending::<Result<(), ()>>().await
     };
     let outcome = client.once("k", 7, &briefly_held(), work).await;
-    assert!(
-        matches!(outcome, Err(OnceError::Lock(LockError::Lost { loss: Loss::MaxHold, .. }))),
-        "{outcome:?}"
-    );
+    assert_matches!(outcome, Err(OnceError::Lock(LockError::Lost { loss: Loss::MaxHold, .. })));
     assert_eq!(service.failure(), Some((1, "stopped".to_owned())));
 }
 
@@ -175,7 +173,7 @@ async fn work_that_returns_after_its_maximum_hold_is_a_failure() {
         Ok::<(), ()>(())
     };
     let outcome = client.once("k", 7, &briefly_held(), work).await;
-    assert!(matches!(outcome, Err(OnceError::Unrecorded { .. })), "{outcome:?}");
+    assert_matches!(outcome, Err(OnceError::Unrecorded { .. }));
     assert_eq!(service.failure(), Some((1, "stopped".to_owned())));
 }
 
@@ -215,7 +213,7 @@ fn work_that_succeeds_in_time_is_no_failure_if_its_record_outlasts_the_ticket() 
             Ok::<(), ()>(())
         })
     });
-    assert!(matches!(outcome, Err(OnceError::Unrecorded { .. })), "{outcome:?}");
+    assert_matches!(outcome, Err(OnceError::Unrecorded { .. }));
     // Closing waits for any report that is still in flight.
     client.close();
     assert_eq!(service.failure(), None);
@@ -230,7 +228,7 @@ fn blocking_work_is_reported_at_any_stop_while_it_hangs() {
         wait_until("the failure is recorded", || service.failure().is_some());
         Ok::<(), ()>(())
     });
-    assert!(matches!(outcome, Err(OnceError::Unrecorded { .. })), "{outcome:?}");
+    assert_matches!(outcome, Err(OnceError::Unrecorded { .. }));
     assert_eq!(service.failure(), Some((1, "stopped".to_owned())));
 }
 
@@ -241,7 +239,7 @@ fn blocking_work_is_reported_at_its_maximum_hold_while_it_hangs() {
         wait_until("the failure is recorded", || service.failure().is_some());
         Ok(())
     });
-    assert!(matches!(outcome, Err(OnceError::Unrecorded { .. })), "{outcome:?}");
+    assert_matches!(outcome, Err(OnceError::Unrecorded { .. }));
     assert_eq!(service.failure(), Some((1, "stopped".to_owned())));
 }
 

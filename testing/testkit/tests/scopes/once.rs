@@ -2,6 +2,7 @@
 //!
 //! The tests of `ticketing-cli` run the same calls against a real state directory.
 
+use std::assert_matches;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -77,10 +78,7 @@ fn failed_work_is_recorded_only_at_most_once(adapter: Adapter) {
         [(OnceOptions::default(), "acquire, advance 0"), (at_most_once(), "acquire, advance 0, advance 42")]
     {
         let (outcome, _, requests) = once(adapter, |_, _| Answer::Confirm, options, Err("failed"));
-        assert!(
-            matches!(outcome, Err(OnceError::Lock(LockError::Lost { work_error: Some("failed"), .. }))),
-            "{outcome:?}"
-        );
+        assert_matches!(outcome, Err(OnceError::Lock(LockError::Lost { work_error: Some("failed"), .. })));
         assert_eq!(requests, expected);
     }
 }
@@ -123,7 +121,8 @@ fn a_record_that_is_not_confirmed_is_an_error(adapter: Adapter) {
 fn at_most_once_starts_only_after_its_own_record(adapter: Adapter) {
     for script in [doubt_then_loss as Script, |_, _| Answer::ConfirmOther] {
         let (outcome, has_run, _) = once(adapter, script, at_most_once(), Ok(""));
-        assert!(matches!(outcome, Err(OnceError::NotRun { number: 42, .. })) && !has_run, "{outcome:?}");
+        assert_matches!(outcome, Err(OnceError::NotRun { number: 42, .. }));
+        assert!(!has_run);
     }
     let (outcome, has_run, _) = once(adapter, loss_after_the_read, at_most_once(), Ok(""));
     assert_eq!((outcome, has_run), (Err(OnceError::Checkpoint(CallError::NotHeld)), false));
@@ -142,7 +141,7 @@ fn work_that_returns_because_it_was_stopped_is_not_recorded() {
         stop.wait();
         Ok::<_, ()>(())
     });
-    assert!(matches!(outcome, Err(OnceError::Unrecorded { .. })), "{outcome:?}");
+    assert_matches!(outcome, Err(OnceError::Unrecorded { .. }));
     assert_eq!(server.requests(), "acquire, advance 0");
 }
 
@@ -162,10 +161,7 @@ async fn a_loss_cancels_the_work_of_a_period_and_records_nothing() {
         outcome
     });
     let outcome = call.await.unwrap();
-    assert!(
-        matches!(outcome, Err(OnceError::Lock(LockError::Lost { loss: Loss::Closed, .. }))),
-        "{outcome:?}"
-    );
+    assert_matches!(outcome, Err(OnceError::Lock(LockError::Lost { loss: Loss::Closed, .. })));
     assert_eq!(server.requests(), "acquire, advance 0");
 }
 

@@ -1,7 +1,8 @@
 //! `with_lock` stops its work when the hold ends, releases only after the work, and reports every loss.
 
-use std::convert::Infallible;
+use std::assert_matches;
 use std::future::pending;
+use std::mem::DropGuard;
 use std::sync::mpsc;
 use std::thread;
 use std::time::Duration;
@@ -53,7 +54,7 @@ async fn the_result_is_passed_on_and_stragglers_are_stopped(adapter: Adapter) {
 async fn a_loss_cancels_the_work(adapter: Adapter) {
     let server = Running::start(Adapter::Mio);
     let (client, options) = (connect(adapter, &server), options().max_hold(Duration::from_millis(100)));
-    let call = client.with_lock(&["k"], &options, async |_| pending::<Result<(), Infallible>>().await);
+    let call = client.with_lock(&["k"], &options, async |_| pending::<Result<(), !>>().await);
     assert_eq!(loss_of(soon(call).await), Some((Loss::MaxHold, None)));
 }
 
@@ -71,20 +72,16 @@ async fn a_loss_that_only_the_release_finds_carries_the_works_error(adapter: Ada
 }
 
 async fn a_cancelled_call_drops_its_work_before_the_release(adapter: Adapter) {
-    struct AssertHeld(Client);
-    impl Drop for AssertHeld {
-        fn drop(&mut self) {
-            assert!(!block_on(self.0.holders("k")).unwrap().is_free());
-        }
-    }
     let server = Running::start(Adapter::Mio);
     // The observer has its own thread, because the destructor blocks this one.
     let (client, observer) = (connect(adapter, &server), connect(Adapter::Mio, &server));
     let (options, (started, has_started)) = (options(), oneshot::channel());
     let call = client.with_lock(&["k"], &options, async |_| {
-        let _guard = AssertHeld(observer.clone());
+        let _guard = DropGuard::new(observer.clone(), |observer| {
+            assert!(!block_on(observer.holders("k")).unwrap().is_free());
+        });
         started.send(()).unwrap();
-        pending::<Result<(), Infallible>>().await
+        pending::<Result<(), !>>().await
     });
     tokio::select! {
         result = call => panic!("{result:?}"),
@@ -98,7 +95,7 @@ async fn closing_stops_the_work_and_waits_for_its_release(adapter: Adapter) {
     let (client, options, mut closing) = (connect(adapter, &server), options(), None);
     let call = client.with_lock(&["k"], &options, async |_| {
         closing = Some(client.close());
-        pending::<Result<(), Infallible>>().await
+        pending::<Result<(), !>>().await
     });
     assert_eq!(loss_of(soon(call).await), Some((Loss::Closed, None)));
     soon(closing.unwrap()).await;
@@ -110,10 +107,10 @@ async fn a_short_wait_takes_a_free_key_and_names_the_holder_of_a_taken_one(adapt
     let (client, short) = (connect(adapter, &server), options().explain_timeout());
     let (shortest, short) = (options().wait(Duration::from_nanos(1)), short.wait(Duration::from_millis(12)));
     let call = client.with_lock(&["k"], &shortest, async |_| {
-        client.with_lock(&["k"], &short, async |_| Ok::<_, Infallible>(())).await
+        client.with_lock(&["k"], &short, async |_| Ok::<_, !>(())).await
     });
     let error = soon(call).await.unwrap_err();
-    assert!(matches!(error, LockError::Work(LockError::Acquire(AcquireError::Blocked { .. }))), "{error}");
+    assert_matches!(error, LockError::Work(LockError::Acquire(AcquireError::Blocked { .. })));
 }
 
 fn blocking(server: &Running) -> ticketing_mio::Client {
@@ -126,14 +123,14 @@ fn blocking_work_is_told_of_a_loss_which_carries_its_error() {
     let options = options().max_hold(Duration::from_secs(2));
     let work = |_: &_, stop: &ticketing_mio::Stop| Err::<(), _>(stop.wait_timeout(TEST_TIMEOUT));
     let loss = loss_of(blocking(&server).with_lock(&["k"], &options, work));
-    assert!(matches!(loss, Some((Loss::MaxHold | Loss::Expired, Some(true)))), "{loss:?}");
+    assert_matches!(loss, Some((Loss::MaxHold | Loss::Expired, Some(true))));
 }
 
 #[test]
 fn blocking_work_that_panics_stops_its_stragglers_and_releases() {
     let server = Running::start(Adapter::Mio);
     let (client, (stops, stop)) = (blocking(&server), mpsc::channel());
-    let work = |_: &_, stop: &ticketing_mio::Stop| -> Result<(), Infallible> {
+    let work = |_: &_, stop: &ticketing_mio::Stop| -> Result<(), !> {
         stops.send((stop.is_set(), stop.clone())).unwrap();
         std::panic::resume_unwind(Box::new("a fault"))
     };
@@ -163,6 +160,6 @@ fn the_future_of_a_call_is_send_and_sync() {
     let server = Running::start(Adapter::Mio);
     let client = connect(Adapter::Mio, &server);
     let options = options();
-    let call = shareable(client.with_lock(&["k"], &options, async |_| Ok::<_, Infallible>(7)));
+    let call = shareable(client.with_lock(&["k"], &options, async |_| Ok::<_, !>(7)));
     assert_eq!(block_on(call), Ok(7));
 }

@@ -1,5 +1,6 @@
 //! A `ticketing-mio` server embedded in an application's event loop.
 
+use std::assert_matches;
 use std::io::{self, Read as _};
 use std::net::TcpStream;
 use std::sync::{Arc, Mutex};
@@ -125,9 +126,6 @@ fn a_dropped_server_closes_its_sockets() {
     stream.set_read_timeout(Some(TEST_TIMEOUT)).unwrap();
     let mut rest = Vec::new();
     let end = stream.read_to_end(&mut rest).map_err(|error| error.kind());
-    assert!(
-        matches!(end, Ok(_) | Err(io::ErrorKind::ConnectionReset)),
-        "the connection stayed open: {end:?}"
-    );
+    assert_matches!(end, Ok(_) | Err(io::ErrorKind::ConnectionReset), "the connection stayed open: {end:?}");
     retry_until_free(|| TcpStream::connect_timeout(&address, Duration::from_secs(1)).err());
 }

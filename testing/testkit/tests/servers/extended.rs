@@ -1,5 +1,6 @@
 //! The extended protocol and credentials on each adapter, and in-process connections.
 
+use std::assert_matches;
 use std::future::poll_fn;
 use std::io::{self, Read, Write};
 
@@ -27,7 +28,7 @@ impl<S: Read + Write> Client<S> {
         let mut challenge = [0; 51];
         stream.read_exact(&mut challenge).unwrap();
         // A standalone server, with or without a secret (`XN-5`).
-        assert!(matches!(&challenge[..17], b"sha256 Tkt-Ext_C1" | b"sha256 Tkt-Ext_D1"));
+        assert_matches!(&challenge[..17], b"sha256 Tkt-Ext_C1" | b"sha256 Tkt-Ext_D1");
         stream.write_all(&auth::respond(&Secret::new(secret.as_bytes()), &challenge[7..50])).unwrap();
         stream.write_all(b" AB\n").unwrap();
         Self(stream)

@@ -1,5 +1,6 @@
 //! The server handle: shutdown, reload and statistics.
 
+use std::assert_matches;
 use std::net::SocketAddr;
 use std::thread;
 use std::time::{Duration, Instant};
@@ -49,8 +50,9 @@ fn a_handle_inspects_reloads_and_stops_its_server(adapter: Adapter) {
         assert_eq!(wrong.receive(), Received::error("auth_failed"));
         drop(wrong);
         Peer::authenticated(addresses[0], &new).sentinel("with the new secret");
-        assert!(
-            matches!(first.release(token, "k"), Received::Reply(Reply::Released { .. })),
+        assert_matches!(
+            first.release(token, "k"),
+            Received::Reply(Reply::Released { .. }),
             "existing connections stay authenticated"
         );
 
@@ -64,7 +66,7 @@ fn a_handle_inspects_reloads_and_stops_its_server(adapter: Adapter) {
         assert_eq!(handle.usage().keys.used, 0);
 
         handle.shut_down();
-        assert!(matches!(handle.readiness(), Err(NotReady::ShuttingDown | NotReady::NotServing)));
+        assert_matches!(handle.readiness(), Err(NotReady::ShuttingDown | NotReady::NotServing));
         assert_eq!(first.receive_all(), [Received::error("not_active"), Received::End]);
         drop(first);
         serving.join().unwrap().unwrap();

@@ -1,5 +1,7 @@
 //! Races between releases and disconnecting waiters.
 
+use std::assert_matches;
+
 use ticketing_conformance::wire::Reply;
 use ticketing_testkit::adapter::Adapter;
 use ticketing_testkit::on_each_adapter;
@@ -41,7 +43,7 @@ fn a_release_racing_with_a_waiters_disconnect_does_not_block_the_key(adapter: Ad
         // If the first waiter was granted before it left, the key is free after its 2 s lease.
         for _ in 0..ROUNDS {
             let said = seconds.receive();
-            assert!(matches!(said, Received::Reply(Reply::Acquired { .. })), "{said:?}");
+            assert_matches!(said, Received::Reply(Reply::Acquired { .. }));
         }
     }
 }

@@ -1,3 +1,5 @@
+use std::assert_matches;
+
 use ticketing_proto::limits::{Lease, Wait};
 use ticketing_proto::wire::{Decoder, FromClient};
 
@@ -53,7 +55,7 @@ fn a_lock_is_released_after_its_critical_section_and_the_next_operation_starts()
     load.act(at(110));
     assert_eq!(sent(&mut load), [('R', 7)]);
     assert_eq!(load.reply(0, Reply::Released { token: 7, key: key() }, at(111)), Ok(()));
-    assert!(matches!(sent(&mut load)[..], [('A', _)]));
+    assert_matches!(sent(&mut load)[..], [('A', _)]);
     assert_eq!((load.stats.operations(), errors(&load)), (1, vec![]));
 }
 
@@ -106,7 +108,7 @@ fn an_unmatched_reply_closes_the_connection() {
         Reply::Released { token: 7, key: key() },
         Reply::Error(Reason::BadKey),
     ] {
-        assert!(matches!(load.reply(0, reply, at(10)), Err(Stop::Protocol(_))), "{reply:?}");
+        assert_matches!(load.reply(0, reply, at(10)), Err(Stop::Protocol(_)), "{reply:?}");
     }
 }
 
@@ -124,14 +126,14 @@ fn overdue_replies_are_detected() {
 fn v3_replies_are_matched_by_id() {
     let mut load = load();
     let [('A', id)] = sent(&mut load)[..] else { panic!("no acquire") };
-    assert!(matches!(load.answer(0, id + 1, Answer::Busy, at(1)), Err(Stop::Protocol(_))));
+    assert_matches!(load.answer(0, id + 1, Answer::Busy, at(1)), Err(Stop::Protocol(_)));
     assert_eq!(load.answer(0, id, Answer::Redirected, at(1)), Err(Stop::Redirected(None)));
     let token = Token::new(7).expect("not 0");
     assert_eq!(load.answer(0, id, Answer::Acquired(token), at(10)), Ok(()));
     load.act(at(110));
     assert_eq!(sent(&mut load), [('R', 7)]);
     // The outcome of the release is unknown, so it is resent.
-    assert!(matches!(load.answer(0, id, Answer::Unknown, at(111)), Err(Stop::Lost(_))));
+    assert_matches!(load.answer(0, id, Answer::Unknown, at(111)), Err(Stop::Lost(_)));
     load.lost(0);
     load.connected(0, at(200));
     assert_eq!(sent(&mut load), [('R', 7)]);
@@ -149,7 +151,7 @@ fn an_extended_acquire_is_resent_when_stale_and_keeps_its_lease_while_queued() {
     assert_eq!(load.extended_reply(0, Reply::Stale { id, stamp: 3 }, at(1)), Ok(()));
     let (bytes, mut decoder) = (load.bytes(0).clone(), Decoder::<FromClient>::new());
     let frame = decoder.next(&mut &bytes[..]).expect("well-formed").expect("complete");
-    assert!(matches!(Request::parse(frame), Ok(Ok(Request::Acquire(acquire))) if acquire.stamp == 3));
+    assert_matches!(Request::parse(frame), Ok(Ok(Request::Acquire(acquire))) if acquire.stamp == 3);
     let grant = Reply::Acquired { id, token: Token::new(7).expect("not 0"), queued_ms: 5000 };
     assert_eq!(load.extended_reply(0, grant, at(5010)), Ok(()));
     assert_eq!(errors(&load), []);

@@ -8,11 +8,11 @@ use jiff::tz::TimeZone;
 use super::error::InvalidJob;
 use super::zone::named_zone;
 
-const HOUR: Duration = Duration::from_secs(3600);
+const HOUR: Duration = Duration::from_hours(1);
 const WEEK: i64 = 7 * 86_400;
 /// Monday 1970-01-05, in Unix seconds.
 const FIRST_MONDAY: i64 = 4 * 86_400;
-pub(super) const MAX_LENGTH: Duration = Duration::from_secs(50 * 366 * 86_400);
+pub(super) const MAX_LENGTH: Duration = Duration::from_hours(50 * 366 * 24);
 /// The longest that a trigger may fire before its period.
 const MAX_MARGIN: Duration = Duration::from_secs(1);
 /// The seconds beyond one period by which a checkpoint may be ahead of the clock.

@@ -1,5 +1,6 @@
 //! A server in 16 MiB replies to thousands of clients at the same moment.
 
+use std::assert_matches;
 use std::iter::repeat_with;
 
 use nix::sys::signal::Signal;
@@ -50,12 +51,12 @@ fn a_server_survives_a_change_of_a_key_that_every_client_watches() {
         });
         let requests = [two_queries(), messages::query(3, WATCHED, version, 600)].concat();
         for client in &mut *clients {
-            client.call(&requests, 2, |reply| assert!(matches!(reply, Reply::Holders { id: 1 | 2, .. })));
+            client.call(&requests, 2, |reply| assert_matches!(reply, Reply::Holders { id: 1 | 2, .. }));
         }
         let acquire = leader.acquire(fresh(), WATCHED, 1, 0);
-        leader.call(&acquire, 1, |reply| assert!(matches!(reply, Reply::Acquired { .. }), "{reply:?}"));
+        leader.call(&acquire, 1, |reply| assert_matches!(reply, Reply::Acquired { .. }));
         for client in clients {
-            client.call(&[], 1, |reply| assert!(matches!(reply, Reply::Holders { id: 3, .. }), "{reply:?}"));
+            client.call(&[], 1, |reply| assert_matches!(reply, Reply::Holders { id: 3, .. }));
         }
     });
 }
@@ -70,7 +71,7 @@ fn a_server_survives_a_pause_during_which_every_client_sends() {
         }
         server.signal(Signal::SIGCONT);
         for client in clients {
-            client.receive(2, |reply| assert!(matches!(reply, Reply::Holders { .. }), "{reply:?}"));
+            client.receive(2, |reply| assert_matches!(reply, Reply::Holders { .. }));
         }
     });
 }

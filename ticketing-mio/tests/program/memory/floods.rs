@@ -1,5 +1,6 @@
 //! Floods of the largest items. Each runs until the server refuses it, and returns the number admitted.
 
+use std::assert_matches;
 use std::io::Write as _;
 use std::iter::repeat_with;
 use std::thread;
@@ -70,7 +71,7 @@ pub(crate) fn small_locks(peer: &mut Peer, count: usize) -> Vec<Vec<u8>> {
 
 pub(crate) fn release(peer: &mut Peer, releases: &[Vec<u8>]) {
     for batch in releases.chunks(BATCH) {
-        peer.call(&batch.concat(), batch.len(), |reply| assert!(matches!(reply, Reply::Released { .. })));
+        peer.call(&batch.concat(), batch.len(), |reply| assert_matches!(reply, Reply::Released { .. }));
     }
 }
 

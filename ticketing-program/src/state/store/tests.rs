@@ -47,8 +47,7 @@ struct Model {
 
 impl Model {
     fn crash(&mut self) {
-        let durable =
-            |inode: u64| self.synced.get(&inode).map(|(_, bytes)| bytes.clone()).unwrap_or_default();
+        let durable = |inode: u64| self.synced.get(&inode).map_or_default(|(_, bytes)| bytes.clone());
         let path = self.dir.join(STORE);
         let mut versions = vec![fs::read(&path).ok(), self.named.map(durable)];
         // The rename and the header may also reach the disk before their syncs.

@@ -77,10 +77,9 @@ impl Backlog {
     }
 
     pub(super) fn handle_committed(&mut self, now: Instant, entry: u64) {
-        while let Some(&Uncommitted { since, count, .. }) =
-            self.uncommitted.front().filter(|first| first.entry <= entry)
+        while let Some(Uncommitted { since, count, .. }) =
+            self.uncommitted.pop_front_if(|first| first.entry <= entry)
         {
-            self.uncommitted.pop_front();
             if let Some(window) = &mut self.window {
                 let has_backlog = !self.turns.is_empty();
                 window.handle_replies(

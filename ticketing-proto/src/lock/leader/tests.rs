@@ -1,5 +1,7 @@
 //! When a leader sends its replies.
 
+use core::assert_matches;
+
 use super::*;
 use crate::limits::{LeaseSecs, Limits};
 use crate::lock::{Command, Holds, TokenRange};
@@ -121,7 +123,7 @@ fn a_release_and_the_next_grant_share_one_entry() {
     assert_eq!(node.answers(), []);
     node.commit();
     let answers = node.answers();
-    assert!(matches!(answers[..], [(2, Outcome::Granted(_)), (5, Outcome::Released)]), "{answers:?}");
+    assert_matches!(answers[..], [(2, Outcome::Granted(_)), (5, Outcome::Released)]);
     assert_eq!(node.holds.hold(key()).unwrap().token.value(), 6);
 }
 
@@ -195,7 +197,7 @@ fn uncommitted_results_become_unknown_on_step_down() {
     node.acquire(2, 0);
     node.leader.step_down();
     let answers = node.answers();
-    assert!(matches!(answers[..], [(1, Outcome::Granted(_)), ..]), "{answers:?}");
+    assert_matches!(answers[..], [(1, Outcome::Granted(_)), ..]);
     assert_eq!(answers[1..], [(5, Outcome::Unknown), (2, Outcome::Unknown)]);
     assert_eq!(node.leader.take_entry(), None);
 }
@@ -259,7 +261,7 @@ fn a_new_epoch_times_committed_holds_from_when_they_were_applied() {
     assert!(node.propose());
     node.commit();
     let answers = node.answers();
-    assert!(matches!(answers[..], [(2, Outcome::TimedOut), (3, Outcome::Granted(_))]), "{answers:?}");
+    assert_matches!(answers[..], [(2, Outcome::TimedOut), (3, Outcome::Granted(_))]);
     assert_eq!(node.holds.last_given(), 6, "nobody else was granted anything");
 }
 

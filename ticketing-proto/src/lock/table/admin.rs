@@ -139,7 +139,7 @@ impl<J: Journal> LockAdmin for Table<J> {
 
     fn needs(&self, key: KeyRef<'_>) -> Vec<Key> {
         let key = self.leases.holds.look_up(key).id();
-        key.map(|key| self.describe(self.leases.now()).needs(key)).unwrap_or_default()
+        key.map_or_default(|key| self.describe(self.leases.now()).needs(key))
     }
 
     fn list_reserved(&self, now: Instant, from: u32, prefix: &[u8], out: &mut Vec<ReservedView>) {

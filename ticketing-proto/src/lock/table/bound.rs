@@ -10,7 +10,7 @@ use crate::lock::results::Reply;
 use crate::time::Instant;
 
 /// The bound is lowered after this long without a lease that needs it.
-const REVIEW_INTERVAL: Duration = Duration::from_secs(300);
+const REVIEW_INTERVAL: Duration = Duration::from_mins(5);
 
 /// The longest lease that may be confirmed to a client, and the replies that wait for a higher bound. All
 /// leases are in seconds.

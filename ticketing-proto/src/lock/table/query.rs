@@ -42,9 +42,7 @@ impl<J: Journal> Table<J> {
     ) -> Option<Status> {
         self.begin(now);
         let entry = self.look_up(now, key).id();
-        if wait.is_zero()
-            || known != Some(entry.map(|key| self.leases.holds.version(key)).unwrap_or_default())
-        {
+        if wait.is_zero() || known != Some(entry.map_or_default(|key| self.leases.holds.version(key))) {
             let state = self.describe(now).key_state(key);
             self.details.insert((connection, id), Detail::Holders(Arc::new(state)));
             return Some(Status::Holders);

@@ -4,6 +4,7 @@ use super::*;
 use crate::lock::Backend as _;
 use alloc::format;
 use alloc::string::String;
+use core::assert_matches;
 
 const NANO: Duration = Duration::from_nanos(1);
 
@@ -23,7 +24,7 @@ fn every_wait_ends_at_its_deadline() {
         if wait < 250 {
             assert_eq!(reply, [(waiter, Reply::TimedOut)]);
         } else {
-            assert!(matches!(reply[..], [(_, Reply::Granted(_))]), "the lease ends first");
+            assert_matches!(reply[..], [(_, Reply::Granted(_))], "the lease ends first");
         }
     }
 }
@@ -291,7 +292,7 @@ fn leases_expire_on_time_under_load() {
         }
         fixture.table.answered(8);
         for (owner, reply) in fixture.answers() {
-            assert!(matches!(reply, Reply::Granted(_)));
+            assert_matches!(reply, Reply::Granted(_));
             let at = due.binary_search_by_key(&owner, |&(owner, _)| owner).expect("the owner is a waiter");
             assert!(due[at].1 <= fixture.now, "not early");
             assert!(fixture.now.saturating_since(due[at].1) <= step, "not late");

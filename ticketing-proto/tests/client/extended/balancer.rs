@@ -142,7 +142,7 @@ fn the_stall_timeout_grows_until_a_slow_node_can_answer() {
     rig.announce(leader, "a:1");
     rig.pass(secs(14));
     let lives: Vec<_> =
-        rig.peers[1..].windows(2).map(|it| it[1].since.saturating_since(it[0].since)).collect();
+        rig.peers[1..].array_windows().map(|[peer, next]| next.since.saturating_since(peer.since)).collect();
     assert_eq!(lives, [[millis(500); 4], [secs(1); 4], [secs(2); 4]].concat());
 }
 

@@ -1,5 +1,7 @@
 //! Advances and reports (`CP-2`, `CP-7`, `ON-4`, `JB-8`, `JB-14`).
 
+use std::assert_matches;
+
 use ticketing_proto::checkpoint::{Checkpoint, MAX_NUMBER, Report, RunResult};
 use ticketing_proto::client::{CallError, CallId};
 use ticketing_proto::wire::extended::{Reason, encode_job};
@@ -239,5 +241,5 @@ fn without_jobs_a_report_is_unsupported_and_a_gateways_read_falls_back() {
     rig.pass(millis(1));
     let read = rig.only(a, 'V');
     rig.answer(a, recorded(&read));
-    assert!(matches!(rig.broker.claim_for_gateway(id), Some(Ok((_, false)))));
+    assert_matches!(rig.broker.claim_for_gateway(id), Some(Ok((_, false))));
 }

@@ -1,5 +1,7 @@
 //! Caller-chosen request IDs, and calls that need no ticket.
 
+use std::assert_matches;
+
 use ticketing_proto::client::CallError;
 use ticketing_proto::wire::extended::Reason;
 
@@ -41,7 +43,7 @@ fn every_way_of_giving_up_only_withdraws() {
         assert_eq!(rig.only(a, 'W').acquire, copy.id);
         rig.answer(a, acquired(&copy, 7));
         let frames = rig.serve(a, secs(60), |frame| Some(cancelled(frame)));
-        assert!(matches!(frames[..], [Frame { op: 'W', token: 7, .. }]), "{frames:?}");
+        assert_matches!(frames[..], [Frame { op: 'W', token: 7, .. }]);
     }
 }
 
@@ -84,7 +86,7 @@ fn calls_by_request_id_survive_a_reconnect() {
     let (mut rig, a) = Rig::standalone();
     let [renew, invalid] = [10, 251]
         .map(|lease| rig.broker.renew_by_id(rig.now, &key("k").to_key(), token(7), request(), secs(lease)));
-    assert!(matches!(rig.broker.claim_renew(invalid), Some(Err(CallError::UnsupportedDuration(_)))));
+    assert_matches!(rig.broker.claim_renew(invalid), Some(Err(CallError::UnsupportedDuration(_))));
     let (cancel, ping) = (rig.broker.cancel_by_id(rig.now, request()), rig.broker.ping(rig.now));
     assert_eq!(rig.ops(a), "KCP");
     rig.reset(a);

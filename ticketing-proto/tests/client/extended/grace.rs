@@ -1,5 +1,7 @@
 //! The time that the work of a scoped call gets to stop.
 
+use std::assert_matches;
+
 use ticketing_proto::client::Deadlines;
 
 use super::*;
@@ -35,7 +37,7 @@ fn the_option_ranges_from_0_to_half_the_lease() {
     }
     let (mut rig, _) = Rig::standalone();
     let refused = rig.broker.acquire_with(rig.now, &["k"], &scoped(30, 0).grace(millis(15_001)));
-    assert!(matches!(refused, Err(AcquireError::InvalidGrace { .. })), "{refused:?}");
+    assert_matches!(refused, Err(AcquireError::InvalidGrace { .. }));
 }
 
 #[test]

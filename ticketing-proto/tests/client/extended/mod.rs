@@ -15,6 +15,7 @@ mod secrets;
 mod sharing;
 mod watching;
 
+use std::assert_matches;
 use std::mem;
 use std::time::Duration;
 
@@ -202,7 +203,7 @@ impl Rig {
     #[track_caller]
     fn only(&mut self, connection: ConnectionId, op: char) -> Frame {
         let mut frames = self.frames(connection);
-        assert!(matches!(&frames[..], [frame] if frame.op == op), "expected one {op}, got {frames:?}");
+        assert_matches!(&frames[..], [frame] if frame.op == op, "expected one {op}, got {frames:?}");
         frames.remove(0)
     }
 

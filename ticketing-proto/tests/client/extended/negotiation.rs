@@ -1,5 +1,7 @@
 //! Protocol selection, fallback and option validation (`XN`, `XA-8`, `XA-9`).
 
+use std::assert_matches;
+
 use ticketing_proto::client::{CallError, Failure, ProtocolError, Released};
 use ticketing_proto::wire::{self, extended::Reason};
 
@@ -154,11 +156,11 @@ fn keys_are_sorted_and_options_are_validated() {
     assert_eq!(error(&[], options(1)), AcquireError::InvalidKeyCount { count: 0 });
     let many: Vec<_> = "a b c d e f g h i j k l m n o p q".split(' ').collect();
     assert_eq!(error(&many, options(1)), AcquireError::InvalidKeyCount { count: 17 });
-    assert!(matches!(error(&["k", "z z"], options(1)), AcquireError::InvalidKey(_)));
+    assert_matches!(error(&["k", "z z"], options(1)), AcquireError::InvalidKey(_));
     assert_eq!(error(&["k"], options(1).label("x".repeat(129))), AcquireError::InvalidLabel { len: 129 });
     assert!(error(&["k"], options(256)).to_string().ends_with("to 255 s"));
     assert!(error(&["k"], options(65_536).auto_renew()).to_string().ends_with("to 65535 s"));
-    assert!(matches!(error(&["k"], options(1).max_hold(secs(0))), AcquireError::InvalidMaxHold { .. }));
+    assert_matches!(error(&["k"], options(1).max_hold(secs(0))), AcquireError::InvalidMaxHold { .. });
 
     let options = options(65_535).auto_renew().label_if_supported("é".repeat(99));
     rig.broker.acquire_with(rig.now, &["b", "a", "b"], &options).expect("valid options");

@@ -1,5 +1,7 @@
 //! A client must not add to an overload (`XO-1`, `XO-2`).
 
+use std::assert_matches;
+
 use ticketing_proto::client::{CallError, CallId};
 use ticketing_proto::key::Key;
 use ticketing_proto::wire::extended::Reason;
@@ -47,7 +49,7 @@ fn a_call_is_sent_only_once_on_a_connection() {
     let frames = rig.serve(a, secs(4), |_| None);
     assert_eq!(frames.len(), 1);
     rig.answer(a, Reply::Renewed { id: frames[0].id });
-    assert!(matches!(rig.broker.claim_renew(call), Some(Ok(_))));
+    assert_matches!(rig.broker.claim_renew(call), Some(Ok(_)));
 }
 
 #[test]
@@ -189,7 +191,7 @@ fn a_short_wait_that_awaits_its_first_reply_outlasts_a_backlog_and_a_slow_commit
             rig.serve(a, millis(1200), |_| None);
             for (copy, token) in sent.iter().zip(&mut tokens) {
                 rig.answer(a, acquired(copy, token));
-                assert!(matches!(rig.broker.claim(rig.now, acquires[token as usize - 1]), Some(Ok(_))));
+                assert_matches!(rig.broker.claim(rig.now, acquires[token as usize - 1]), Some(Ok(_)));
             }
         }
     }

@@ -1,5 +1,7 @@
 //! Deadlines that pass while the client is not running, and waits that are not rounded up.
 
+use std::assert_matches;
+
 use ticketing_proto::client::Released;
 
 use super::*;
@@ -52,7 +54,7 @@ fn a_grant_that_arrives_late_is_still_refused() {
     rig.serve(a, millis(2200), |_| None);
     rig.answer(a, acquired(&copy, 7));
     rig.pass(secs(1));
-    assert!(matches!(rig.claim(id), Some(Err(_))));
+    assert_matches!(rig.claim(id), Some(Err(_)));
 }
 
 #[test]
@@ -70,7 +72,7 @@ fn requests_that_a_pause_kept_from_being_sent_get_one_more_second() {
     assert_eq!(rig.claim_release(release), Some(Ok(Released::Released)));
     rig.pause(secs(6));
     rig.broker.handle_timeout(rig.now);
-    assert!(matches!(rig.broker.claim_ping(ping), Some(Err(_))));
+    assert_matches!(rig.broker.claim_ping(ping), Some(Err(_)));
 }
 
 #[test]

@@ -1,5 +1,7 @@
 //! Renewal and loss (`XR`).
 
+use std::assert_matches;
+
 use ticketing_proto::client::CallError;
 use ticketing_proto::wire::extended::Reason;
 
@@ -33,7 +35,7 @@ fn validity_counts_from_the_send_and_never_shrinks() {
         assert_eq!(rig.broker.claim_renew(call), Some(Ok(expected)));
     }
     let renewed: Vec<_> = rig.events.iter().filter(|event| matches!(event, Event::Renewed { .. })).collect();
-    assert!(matches!(renewed[..], [Event::Renewed { valid_until, .. }] if *valid_until == expected));
+    assert_matches!(renewed[..], [Event::Renewed { valid_until, .. }] if *valid_until == expected);
 }
 
 #[test]

@@ -1,5 +1,7 @@
 //! Finding the leader and detecting dead connections (`XA-7`, `XF-2`, `XF-4`).
 
+use std::assert_matches;
+
 use ticketing_proto::client::{Failure, ReleaseError, Released};
 use ticketing_proto::wire::extended::Reason;
 
@@ -179,7 +181,7 @@ fn connections_that_died_together_are_not_tried_in_turn() {
         let new = rig.offer(rig.peers[dead.len()].id);
         let copy = rig.only(new, 'A');
         rig.answer(new, acquired(&copy, 7));
-        assert!(matches!(rig.broker.claim(rig.now, id), Some(Ok(_))));
+        assert_matches!(rig.broker.claim(rig.now, id), Some(Ok(_)));
 
         rig.lock(&options(8));
         rig.only(new, 'A');

@@ -1,5 +1,7 @@
 //! Limits, slots, explained timeouts and their negotiation (`SH`).
 
+use std::assert_matches;
+
 use ticketing_proto::client::{Failure, InvalidLimit};
 use ticketing_proto::label::Label;
 use ticketing_proto::sharing::{Blocker, Holder};
@@ -192,7 +194,7 @@ fn a_reader_waits_for_its_own_lock_even_if_an_older_reader_is_named() {
     for expected in [true, false] {
         let (id, copy) = rig.lock_on(a, &options(0).explain_timeout());
         rig.block(a, &copy, &readers);
-        assert!(matches!(rig.error(id), AcquireError::Blocked { is_own, .. } if is_own == expected));
+        assert_matches!(rig.error(id), AcquireError::Blocked { is_own, .. } if is_own == expected);
         rig.release(&own);
         rig.frames(a);
     }

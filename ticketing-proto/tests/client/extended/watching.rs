@@ -1,5 +1,7 @@
 //! Queries and watches (`WA`).
 
+use std::assert_matches;
+
 use ticketing_proto::client::{CallError, CallId, Failure};
 use ticketing_proto::sharing::{Holder, KeyState};
 use ticketing_proto::wire::extended::{Reason, encode_holders};
@@ -46,7 +48,7 @@ fn invalid_and_unsupported_queries_send_nothing() {
         let id = rig.broker.query(rig.now, key, None, secs(wait));
         rig.broker.claim_query(id).unwrap().unwrap_err()
     });
-    assert!(matches!((bad_key, too_long), (CallError::InvalidKey(_), CallError::UnsupportedDuration(_))));
+    assert_matches!((bad_key, too_long), (CallError::InvalidKey(_), CallError::UnsupportedDuration(_)));
     assert_eq!((unsupported, rig.ops(a)), (CallError::Unsupported, String::new()));
 }
 

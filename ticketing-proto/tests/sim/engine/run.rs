@@ -12,7 +12,7 @@ use super::plan::Plan;
 use super::world::{Transport, World};
 
 /// The time allowed for recovery after the last action. It covers the longest fault, wait, grace and lease.
-const SETTLE_TIME: Duration = Duration::from_secs(120);
+const SETTLE_TIME: Duration = Duration::from_mins(2);
 
 /// The maximum duration of a close (CC-6).
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);

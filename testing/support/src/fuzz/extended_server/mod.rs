@@ -4,6 +4,7 @@ mod disk;
 mod oracle;
 mod scope;
 
+use std::assert_matches;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -83,8 +84,9 @@ fn run(mut disk: Disk, data: &[u8]) {
     let usage = hub.usage();
     assert_eq!((usage.acquires.used, usage.waiters.used, usage.keys.used), (0, 0, 0));
     assert_eq!(hub.locks().watchers(), 0);
-    assert!(
-        matches!(hub.readiness(world.now), Ok(()) | Err(NotReady::NoLeader)),
+    assert_matches!(
+        hub.readiness(world.now),
+        Ok(()) | Err(NotReady::NoLeader),
         "the server has not recovered"
     );
 }

@@ -1,5 +1,6 @@
 //! The crate `ticketing` 0.3.0, which speaks T2.
 
+use std::assert_matches;
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -58,7 +59,7 @@ async fn honours_the_wait(kind: Kind) {
         async move { broker.acquire("k", FOR_EVER, LEASE).await }
     });
     let hasty = broker.acquire("k", BRIEF, LEASE).await;
-    assert!(matches!(hasty, Err(TicketError::Timeout)), "{hasty:?}");
+    assert_matches!(hasty, Err(TicketError::Timeout));
     assert!(timeout(Duration::ZERO, &mut patient).await.is_err());
     assert!(held.release().await.unwrap());
     assert!(patient.await.unwrap().unwrap().release().await.unwrap());
@@ -75,7 +76,7 @@ async fn retries_while_the_queue_is_full(kind: Kind) {
     }
     // This acquire may take the only queue slot first, and then times out instead.
     let refused = broker.acquire("k", BRIEF, LEASE).await;
-    assert!(matches!(refused, Err(TicketError::Busy | TicketError::Timeout)), "{refused:?}");
+    assert_matches!(refused, Err(TicketError::Busy | TicketError::Timeout));
     assert!(held.release().await.unwrap());
     for released in timeout(TEST_TIMEOUT, patient.join_all()).await.unwrap() {
         assert!(released.unwrap());
@@ -89,7 +90,7 @@ async fn a_wrong_secret_is_refused(kind: Kind) {
     let broker =
         TicketBroker::builder().addrs(addresses).token("a wrong secret for these tests").connect().unwrap();
     let refused = broker.acquire("k", BRIEF, LEASE).await;
-    assert!(matches!(refused, Err(TicketError::Timeout)), "{refused:?}");
+    assert_matches!(refused, Err(TicketError::Timeout));
 }
 
 async fn survives_a_restart(kind: Kind) {

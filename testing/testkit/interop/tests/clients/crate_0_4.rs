@@ -1,5 +1,6 @@
 //! The crate `ticketing` 0.4.0, which speaks V3.
 
+use std::assert_matches;
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -47,7 +48,7 @@ async fn acquires_and_releases(kind: Kind) {
     let other = broker.acquire("other", TEST_TIMEOUT, LEASE, BUDGET).await.unwrap();
     assert!(other.token() > first.token());
     let refused = broker.acquire("k", Duration::ZERO, LEASE, BUDGET).await;
-    assert!(matches!(refused, Err(TicketError::Timeout)), "{:?}", refused.err());
+    assert_matches!(refused, Err(TicketError::Timeout), "{:?}", refused.err());
     assert_eq!(first.release().await.unwrap(), ReleaseOutcome::Released);
 
     let brief = Duration::from_secs(1);
@@ -77,7 +78,7 @@ async fn a_timeout_does_not_affect_other_calls(kind: Kind) {
             continue;
         }
         for result in hasty {
-            assert!(matches!(result, Err(TicketError::Timeout)), "{:?}", result.err());
+            assert_matches!(result, Err(TicketError::Timeout), "{:?}", result.err());
         }
         held.release().await.unwrap();
         while let Some(result) = patient.join_next().await {
@@ -98,7 +99,7 @@ async fn a_full_queue_is_reported(kind: Kind) {
         waiting.spawn(async move { broker.acquire("k", TEST_TIMEOUT, LEASE, BUDGET).await });
     }
     let second = waiting.join_next().await.unwrap().unwrap();
-    assert!(matches!(second, Err(TicketError::Busy)), "{:?}", second.err());
+    assert_matches!(second, Err(TicketError::Busy), "{:?}", second.err());
     held.release().await.unwrap();
     waiting.join_next().await.unwrap().unwrap().unwrap().release().await.unwrap();
 }
@@ -108,7 +109,7 @@ async fn unwanted_grants_are_released(kind: Kind) {
     let broker = connect(server.v3).await;
     // The work budget equals the lease, so the grant is unusable when it arrives.
     let late = broker.acquire("late", TEST_TIMEOUT, LEASE, LEASE).await;
-    assert!(matches!(late, Err(TicketError::InsufficientLease)), "{:?}", late.err());
+    assert_matches!(late, Err(TicketError::InsufficientLease), "{:?}", late.err());
     broker.acquire("late", TEST_TIMEOUT, LEASE, BUDGET).await.unwrap().release().await.unwrap();
 
     // Abandon a waiting acquire.
@@ -135,7 +136,7 @@ async fn a_wrong_secret_is_refused(kind: Kind) {
     let broker =
         TicketBroker::builder().addrs(addresses).token("a wrong secret for these tests").connect().unwrap();
     let refused = broker.acquire("k", TEST_TIMEOUT, LEASE, BUDGET).await;
-    assert!(matches!(refused, Err(TicketError::Auth)), "{:?}", refused.err());
+    assert_matches!(refused, Err(TicketError::Auth), "{:?}", refused.err());
 }
 
 async fn survives_a_restart(kind: Kind) {
@@ -161,7 +162,7 @@ async fn survives_a_restart(kind: Kind) {
                 return;
             }
             // The acquire was still in transit when the server stopped.
-            Err(error) => assert!(matches!(error, TicketError::Indeterminate), "{error:?}"),
+            Err(error) => assert_matches!(error, TicketError::Indeterminate),
         }
     }
     panic!("the acquire was indeterminate in every attempt");
@@ -183,7 +184,7 @@ async fn a_lost_reply_is_indeterminate(kind: Kind) {
             break lost.unwrap();
         }
     };
-    assert!(matches!(lost, Some(TicketError::Indeterminate)), "{lost:?}");
+    assert_matches!(lost, Some(TicketError::Indeterminate));
     held.release().await.unwrap();
     holder.acquire("k", TEST_TIMEOUT, LEASE, BUDGET).await.unwrap().release().await.unwrap();
 }
@@ -203,10 +204,10 @@ async fn acquires_several_keys_atomically(kind: Kind) {
     assert_eq!(first.keys().collect::<Vec<_>>(), ["a", "b"]);
     for key in ["a", "b"] {
         let refused = broker.acquire(key, Duration::ZERO, LEASE, BUDGET).await;
-        assert!(matches!(refused, Err(TicketError::Timeout)), "{:?}", refused.err());
+        assert_matches!(refused, Err(TicketError::Timeout), "{:?}", refused.err());
     }
     let refused = broker.acquire_set(&["b", "c"], Duration::ZERO, LEASE, BUDGET).await;
-    assert!(matches!(refused, Err(TicketError::Timeout)), "{:?}", refused.err());
+    assert_matches!(refused, Err(TicketError::Timeout), "{:?}", refused.err());
     broker.acquire("c", Duration::ZERO, LEASE, BUDGET).await.unwrap().release().await.unwrap();
 
     let second = tokio::spawn({
@@ -229,5 +230,5 @@ async fn connects_over_tls(kind: Kind) {
     let ticket = broker.acquire("k", TEST_TIMEOUT, LEASE, BUDGET).await.unwrap();
     assert_eq!(ticket.release().await.unwrap(), ReleaseOutcome::Released);
     let refused = connect(&Authority::new("another")).acquire("k", TEST_TIMEOUT, LEASE, BUDGET).await;
-    assert!(matches!(refused, Err(TicketError::Auth)), "{:?}", refused.err());
+    assert_matches!(refused, Err(TicketError::Auth), "{:?}", refused.err());
 }

@@ -1,6 +1,7 @@
 //! Renewal on a standalone server.
 
 use alloc::string::ToString as _;
+use core::assert_matches;
 
 use super::*;
 
@@ -125,7 +126,7 @@ fn a_longer_lease_is_persisted_before_it_is_confirmed() {
     node.locks.break_hold(node.now, key("k"), token(1));
     assert_eq!(node.statuses(), []);
     node.locks.handle_recorded(node.now, secs(40));
-    assert!(matches!(node.statuses()[..], [Status::NotHeld, Status::Granted { .. }]));
+    assert_matches!(node.statuses()[..], [Status::NotHeld, Status::Granted { .. }]);
 }
 
 #[test]
