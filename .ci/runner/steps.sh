@@ -36,8 +36,18 @@ fail() {
 # Ends the current step because a prerequisite is missing. It fails with CI=true, and is otherwise skipped.
 missing() {
     [ "${CI-}" != true ] || fail "this step needs $*"
-    echo "needs $*" >"$scratch/$current_step.skipped"
+    skip "needs $*"
+}
+
+# Ends the current step, which the summary lists as skipped with this reason.
+skip() {
+    echo "$*" >"$scratch/$current_step.skipped"
     exit 0
+}
+
+# Makes every warning of Cargo, rustc, clippy or rustdoc fail the rest of the current step. Call it after installing tools.
+deny_warnings() {
+    export CARGO_BUILD_WARNINGS=deny
 }
 
 # Reads the process id of the current step, and waits for the end of the input. After STEP_SECONDS, it stops the step

@@ -6,8 +6,6 @@ tools=${TICKETING_CI_TOOLS:-${XDG_CACHE_HOME:-$HOME/.cache}/ticketing-ci}
 mkdir -p "$tools"
 # shellcheck disable=SC2034 # Used by the scripts that source this file.
 last_release=$(.ci/baseline/last-release)
-# The Rust that builds for other targets. See "Prerequisites" in README.md.
-cross_rust=1.96.0
 
 # need_debian CHECK PACKAGE...: installs the packages unless the shell command CHECK succeeds.
 need_debian() {
@@ -85,24 +83,10 @@ from_debian_source() {
     (cd "$1" && "${apt[@]}" source --download-only "$2" && dpkg-source --extract ./*.dsc source >/dev/null)
 }
 
-# use_tool from_rust_source TARGET VERSION: installs Rust with the standard library of TARGET. It replaces
-# `rustup target add` for the targets that conda-forge does not have.
-from_rust_source() {
-    from_conda "$1" "rust=$3" "rust-src=$3"
-    local -x PATH=$1/bin:$PATH RUSTC_BOOTSTRAP=1
-    local library=$1/lib/rustlib/$2/lib
-    cargo new --quiet --lib --vcs none "$1/empty"
-    # As in Rust's own releases, the library is optimized for speed, can unwind, and has the bitcode that LTO needs.
-    RUSTFLAGS='-C embed-bitcode=yes -C codegen-units=1' cargo build --quiet --release -Zbuild-std=std --target "$2" \
-        --manifest-path "$1/empty/Cargo.toml" --target-dir "$1/empty/target"
-    install -D --target-directory "$library" "$1/empty/target/$2/release/deps"/*.{rlib,rmeta}
-    rm -r "$1/empty" "$library"/lib{empty,panic_abort}-*
-    # Cargo cannot give one crate its own panic strategy.
-    rustc -O -C panic=abort -Zforce-unstable-if-unmarked --edition 2024 --crate-type rlib --crate-name panic_abort \
-        --target "$2" --out-dir "$library" "$1/lib/rustlib/src/rust/library/panic_abort/src/lib.rs"
-    # cargo-zigbuild recognizes musl's start files by these paths, and links Zig's instead.
-    mkdir "$library/self-contained"
-    touch "$library/self-contained"/{crt1,rcrt1,crti,crtn,crt{begin,end}{,S}}.o
+# need_rustup target|component NAME...: adds them to the project's toolchain. Not every machine can download them, so
+# the step is skipped otherwise, even with CI=true.
+need_rustup() {
+    rustup "$1" add "${@:2}" || skip "rustup cannot install ${*:2}"
 }
 
 need_python() {
@@ -110,11 +94,7 @@ need_python() {
 }
 
 need_cargo_deny() {
-    if command -v micromamba >/dev/null; then
-        use_tool from_conda cargo-deny=0.19.0
-    else
-        use_tool from_crates_io cargo-deny@0.19.0
-    fi
+    use_tool from_crates_io cargo-deny@0.22.3
 }
 
 need_cargo_fuzz() {
@@ -163,23 +143,22 @@ use_newest_runtimes() {
 # The Node library also runs on Bun and Deno.
 need_node_runtimes() {
     use_tool from_conda bun=1.3.11
-    use_tool from_conda deno=2.8.0
+    use_tool from_pypi deno==2.9.10
 }
 
 # Zig is the C compiler and the linker for other targets.
 need_zigbuild() {
-    use_tool from_pypi cargo-zigbuild==0.24.1 ziglang==0.17.1
+    use_tool from_pypi cargo-zigbuild==0.25.1 ziglang==0.17.1
 }
 
-# build_static TARGET: runs the manual's command for a static `ticketing-mio`, and sets `static` to the file. The
-# compiler and the linker are pinned, so that the size does not depend on this machine's.
+# build_static TARGET: runs the manual's command for a static `ticketing-mio`, and sets `static` to the file.
 build_static() {
-    use_tool from_rust_source "$1" "$cross_rust"
+    need_rustup target "$1"
     need_zigbuild
     local command
     read -ra command < <(grep '^cargo zigbuild ' docs/minimal-hosts.md)
     # RUSTFLAGS would replace the flags in the command's configuration file.
-    env --unset RUSTFLAGS "${command[@]/x86_64-unknown-linux-musl/$1}" --locked --ignore-rust-version
+    env --unset RUSTFLAGS "${command[@]/x86_64-unknown-linux-musl/$1}" --locked
     # shellcheck disable=SC2034 # Used by the scripts that source this file.
     static=$CARGO_TARGET_DIR/$1/minimal/ticketing-mio
 }
