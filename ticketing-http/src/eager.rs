@@ -4,8 +4,7 @@
 //! a chain. A request would do both, and those system calls cost more than the rest of its work.
 
 use std::future::poll_fn;
-use std::mem;
-use std::mem::DropGuard;
+use std::mem::{self, DropGuard};
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Wake, Waker};

@@ -69,7 +69,7 @@ impl Inbox {
         if !self.is_past_the_challenge {
             let line = bytes.iter().position(|&byte| byte == b'\n');
             self.is_past_the_challenge = line.is_some();
-            bytes = line.map_or(&[], |at| &bytes[at + 1..]);
+            bytes = line.map_or_default(|at| &bytes[at + 1..]);
         }
         while let Some(frame) = self.decoder.next(&mut bytes).expect("frames") {
             if let Reply::Acquired { token, key, .. } = Reply::parse(frame).expect("a reply") {

@@ -165,7 +165,7 @@ pub(super) struct Evidence<'a> {
 
 impl Evidence<'_> {
     pub(super) fn key(&self, grant: Grant) -> &str {
-        self.keys.get(grant.key as usize).map_or("", Key::as_str)
+        self.keys.get(grant.key as usize).map_or_default(Key::as_str)
     }
 
     pub(super) fn seconds(&self, at: Instant) -> f64 {

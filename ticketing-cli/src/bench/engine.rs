@@ -158,10 +158,7 @@ impl Engine {
 
     /// Sends the requests that are due, polls until `until` at the latest, and handles the events.
     fn round(&mut self, now: Instant, until: Instant) -> Result<Option<Violation>, Failure> {
-        while let Some(&(due, number)) = self.retries.front()
-            && due <= now
-        {
-            self.retries.pop_front();
+        while let Some((_, number)) = self.retries.pop_front_if(|(due, _)| *due <= now) {
             self.dialer.dial(number, self.servers[number as usize]);
         }
         self.load.act(now);

@@ -177,10 +177,7 @@ impl Load {
 
     /// Ends the elapsed critical sections and starts the operations that are due.
     pub(super) fn act(&mut self, now: Instant) {
-        while let Some(&(until, slot)) = self.holding.front()
-            && (self.is_over || until <= now)
-        {
-            self.holding.pop_front();
+        while let Some((_, slot)) = self.holding.pop_front_if(|(until, _)| self.is_over || *until <= now) {
             self.release(slot, now);
         }
         while let Some(pace) = &mut self.pace

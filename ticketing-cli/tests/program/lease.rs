@@ -25,7 +25,7 @@ fn heartbeat_script(evidence: &Evidence) -> String {
 /// Returns the time of the script's last heartbeat, in Unix seconds.
 fn last_beat(evidence: &Evidence) -> f64 {
     let beats = evidence.read("beats");
-    let whole = beats.rfind('\n').map_or("", |end| &beats[..end]);
+    let whole = beats.rfind('\n').map_or_default(|end| &beats[..end]);
     whole.lines().last().expect("it has begun").parse().expect("a time")
 }
 
@@ -413,7 +413,7 @@ fn the_lock_is_released_only_when_all_of_the_group_are_dead() {
     run.signal(Signal::SIGUSR2);
     assert_eq!(waiter.acquired("k").0, b'A');
     let state = process_state(hog);
-    assert_matches!(state, None | Some('Z' | 'X'), "{state:?} when the lock was free");
+    assert_matches!(state, None | Some('Z' | 'X'), "when the lock was free");
     // Only a subreaper inherits the command's status from a dead guard.
     assert_eq!(run.code(), Some(if cfg!(portable) { 70 } else { 128 + Signal::SIGUSR2 as i32 }));
 }

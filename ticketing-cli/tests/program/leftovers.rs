@@ -1,6 +1,5 @@
 //! The processes that a command leaves get time to finish, and are asked to exit only once.
 
-use std::assert_matches;
 use std::io::{BufRead as _, BufReader};
 use std::process::{Command, Output};
 use std::time::Duration;
@@ -433,7 +432,7 @@ fn a_sleep_whose_parent_has_exited_is_not_work() {
         let output = run_job(&evidence, &["sh", "-c", &format!("exec {wrapper} bash script")]);
         assert_exit(&output, 0, "");
         let sleep = Pid::from_raw(evidence.line("pid").parse().expect("a pid"));
-        assert_matches!(process_state(sleep), None | Some('Z' | 'X'), "{wrapper} {prelude}");
+        std::assert_matches!(process_state(sleep), None | Some('Z' | 'X'), "{wrapper} {prelude}");
     });
 }
 

@@ -189,7 +189,11 @@ fn the_zone_of_the_hosts_keeps_the_numbers_of_their_local_zone() {
             let options = OnceOptions::default().zone(zone).at(UNIX_EPOCH + Duration::from_secs(TRIGGER));
             let work = async |_: &_, _| Ok::<_, !>(());
             let outcome = block_on(client.once_per("k", Duration::from_secs(period), &options, work));
-            assert_matches!(outcome, Ok(OnceOutcome::AlreadyDone { number, .. }) if number == recorded, "{zone} {period}: {outcome:?}");
+            assert_matches!(
+                outcome,
+                Ok(OnceOutcome::AlreadyDone { number, .. }) if number == recorded,
+                "{zone} {period}"
+            );
 
             assert_eq!(trigger(TRIGGER + period), (recorded + period).to_string(), "{zone} {period}");
         }

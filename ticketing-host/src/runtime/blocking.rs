@@ -3,8 +3,7 @@
 use std::collections::VecDeque;
 use std::fmt;
 use std::io;
-use std::mem;
-use std::mem::DropGuard;
+use std::mem::{self, DropGuard};
 use std::panic::{self, AssertUnwindSafe};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 

@@ -233,8 +233,14 @@ fn a_wait_for_a_held_lock_has_a_definite_result_unless_the_call_is_strict() {
         let mut job = Scope::job(world.now, "k", &options, at_least_once());
         assert_matches!(world.next(&mut job), Finish(ScopeOutcome::RunningElsewhere(Some(_))), "{wait:?}");
         let mut call = Scope::new(world.now, &["k"], &options);
-        assert_matches!(world.next(&mut call), Finish(ScopeOutcome::NotAcquired(error)) if error.is_timeout());
+        assert_matches!(
+            world.next(&mut call),
+            Finish(ScopeOutcome::NotAcquired(error)) if error.is_timeout()
+        );
         let mut strict = Scope::new(world.now, &["k"], &options.response_grace(Duration::ZERO));
-        assert_matches!(world.next(&mut strict), Finish(ScopeOutcome::NotAcquired(error)) if !error.is_certain());
+        assert_matches!(
+            world.next(&mut strict),
+            Finish(ScopeOutcome::NotAcquired(error)) if !error.is_certain()
+        );
     }
 }

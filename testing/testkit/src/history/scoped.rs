@@ -161,7 +161,7 @@ impl<'a> Indexed<'a> {
     }
 
     fn pauses_of(&self, client: u64) -> &[(u64, u64)] {
-        self.pauses.get(&client).map_or(&[], Vec::as_slice)
+        self.pauses.get(&client).map_or_default(Vec::as_slice)
     }
 }
 

@@ -126,6 +126,6 @@ fn a_dropped_server_closes_its_sockets() {
     stream.set_read_timeout(Some(TEST_TIMEOUT)).unwrap();
     let mut rest = Vec::new();
     let end = stream.read_to_end(&mut rest).map_err(|error| error.kind());
-    assert_matches!(end, Ok(_) | Err(io::ErrorKind::ConnectionReset), "the connection stayed open: {end:?}");
+    assert_matches!(end, Ok(_) | Err(io::ErrorKind::ConnectionReset), "the connection stayed open");
     retry_until_free(|| TcpStream::connect_timeout(&address, Duration::from_secs(1)).err());
 }

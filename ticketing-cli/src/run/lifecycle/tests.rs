@@ -233,10 +233,21 @@ fn a_renewal_is_passed_on_only_if_it_can_postpone_the_signals() {
     assert_eq!(lifecycle.renewal(at(104)), Some(Renewed(at(104))));
     assert_eq!(lifecycle.poll_signal(at(100)), Some(Term));
     assert_eq!(lifecycle.renewal(at(104)), None);
-    // A renewal that crossed the signal still tells the guard how long it may try to release the lock.
-    lifecycle.handle_input(at(100), Renewed(at(153)));
-    assert_eq!(lifecycle.valid_until(), at(153));
-    assert_eq!(lifecycle.poll_signal(at(103)), Some(Kill));
+}
+
+/// This order matters too, because a due signal makes the schedule final before its input is sent.
+#[test]
+fn a_renewal_that_crosses_the_guards_sigterm_postpones_only_the_sigkill_of_run() {
+    let mut guard = after(100, 3, &[]);
+    assert_eq!(guard.poll_signal(at(100)), Some(Term));
+    guard.handle_input(at(100), SignalCommand(Term));
+    guard.handle_input(at(100), Renewed(at(153)));
+    let mut run = after(100, 3, &[Renewed(at(153)), SignalCommand(Term)]);
+    for lifecycle in [&guard, &run] {
+        assert_eq!((lifecycle.state(), lifecycle.valid_until()), (Terminated, at(153)));
+    }
+    assert_eq!(signal_times(&mut guard), [103]);
+    assert_eq!(signal_times(&mut run), [153]);
 }
 
 #[test]

@@ -77,7 +77,7 @@ pub(super) fn write(page: &mut Page, jobs: Option<&JobMetrics>) {
     page.head(name, "gauge", help);
     for job in jobs.into_iter().flat_map(JobMetrics::listed) {
         let state = job.state.as_str();
-        let problem = job.problem.map_or("", State::as_str);
+        let problem = job.problem.map_or_default(State::as_str);
         page.sample(
             name,
             &format!(r#"{{key="{}",state="{state}",problem="{problem}"}}"#, key_label(&job.key)),

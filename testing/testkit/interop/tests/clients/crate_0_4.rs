@@ -48,7 +48,7 @@ async fn acquires_and_releases(kind: Kind) {
     let other = broker.acquire("other", TEST_TIMEOUT, LEASE, BUDGET).await.unwrap();
     assert!(other.token() > first.token());
     let refused = broker.acquire("k", Duration::ZERO, LEASE, BUDGET).await;
-    assert_matches!(refused, Err(TicketError::Timeout), "{:?}", refused.err());
+    assert_matches!(refused, Err(TicketError::Timeout));
     assert_eq!(first.release().await.unwrap(), ReleaseOutcome::Released);
 
     let brief = Duration::from_secs(1);
@@ -78,7 +78,7 @@ async fn a_timeout_does_not_affect_other_calls(kind: Kind) {
             continue;
         }
         for result in hasty {
-            assert_matches!(result, Err(TicketError::Timeout), "{:?}", result.err());
+            assert_matches!(result, Err(TicketError::Timeout));
         }
         held.release().await.unwrap();
         while let Some(result) = patient.join_next().await {
@@ -99,7 +99,7 @@ async fn a_full_queue_is_reported(kind: Kind) {
         waiting.spawn(async move { broker.acquire("k", TEST_TIMEOUT, LEASE, BUDGET).await });
     }
     let second = waiting.join_next().await.unwrap().unwrap();
-    assert_matches!(second, Err(TicketError::Busy), "{:?}", second.err());
+    assert_matches!(second, Err(TicketError::Busy));
     held.release().await.unwrap();
     waiting.join_next().await.unwrap().unwrap().unwrap().release().await.unwrap();
 }
@@ -109,7 +109,7 @@ async fn unwanted_grants_are_released(kind: Kind) {
     let broker = connect(server.v3).await;
     // The work budget equals the lease, so the grant is unusable when it arrives.
     let late = broker.acquire("late", TEST_TIMEOUT, LEASE, LEASE).await;
-    assert_matches!(late, Err(TicketError::InsufficientLease), "{:?}", late.err());
+    assert_matches!(late, Err(TicketError::InsufficientLease));
     broker.acquire("late", TEST_TIMEOUT, LEASE, BUDGET).await.unwrap().release().await.unwrap();
 
     // Abandon a waiting acquire.
@@ -136,7 +136,7 @@ async fn a_wrong_secret_is_refused(kind: Kind) {
     let broker =
         TicketBroker::builder().addrs(addresses).token("a wrong secret for these tests").connect().unwrap();
     let refused = broker.acquire("k", TEST_TIMEOUT, LEASE, BUDGET).await;
-    assert_matches!(refused, Err(TicketError::Auth), "{:?}", refused.err());
+    assert_matches!(refused, Err(TicketError::Auth));
 }
 
 async fn survives_a_restart(kind: Kind) {
@@ -204,10 +204,10 @@ async fn acquires_several_keys_atomically(kind: Kind) {
     assert_eq!(first.keys().collect::<Vec<_>>(), ["a", "b"]);
     for key in ["a", "b"] {
         let refused = broker.acquire(key, Duration::ZERO, LEASE, BUDGET).await;
-        assert_matches!(refused, Err(TicketError::Timeout), "{:?}", refused.err());
+        assert_matches!(refused, Err(TicketError::Timeout));
     }
     let refused = broker.acquire_set(&["b", "c"], Duration::ZERO, LEASE, BUDGET).await;
-    assert_matches!(refused, Err(TicketError::Timeout), "{:?}", refused.err());
+    assert_matches!(refused, Err(TicketError::Timeout));
     broker.acquire("c", Duration::ZERO, LEASE, BUDGET).await.unwrap().release().await.unwrap();
 
     let second = tokio::spawn({
@@ -230,5 +230,5 @@ async fn connects_over_tls(kind: Kind) {
     let ticket = broker.acquire("k", TEST_TIMEOUT, LEASE, BUDGET).await.unwrap();
     assert_eq!(ticket.release().await.unwrap(), ReleaseOutcome::Released);
     let refused = connect(&Authority::new("another")).acquire("k", TEST_TIMEOUT, LEASE, BUDGET).await;
-    assert_matches!(refused, Err(TicketError::Auth), "{:?}", refused.err());
+    assert_matches!(refused, Err(TicketError::Auth));
 }

@@ -172,6 +172,9 @@ fn short_waits_for_a_reserved_key_are_decided_when_the_period_ends() {
         assert_eq!(log.commit(&mut node), [Status::Released]);
         // The result is the same with a late timer.
         node.locks.handle_timeout(node.now + secs(2));
-        assert_matches!(log.commit(&mut node)[..], [Status::TimedOut, Status::Granted { queued, .. }] if queued == secs(2));
+        assert_matches!(
+            log.commit(&mut node)[..],
+            [Status::TimedOut, Status::Granted { queued, .. }] if queued == secs(2)
+        );
     }
 }
