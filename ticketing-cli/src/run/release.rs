@@ -63,7 +63,7 @@ impl ReleaseRequest {
         let mut fields = vec![self.key.as_bytes(), &token, until.as_bytes(), secret.expose(), &switches];
         // An empty field means `None`, since paths and server names are never empty.
         fields.push(tls_ca.as_ref().map_or_default(|file| file.as_os_str().as_bytes()));
-        fields.push(tls_name.as_ref().map_or_default(|name| name.as_bytes()));
+        fields.push(tls_name.as_ref().map_or_default(String::as_bytes));
         fields.push(secret_path.as_ref().map_or_default(|file| file.as_os_str().as_bytes()));
         let request_id = self.request_id.map_or_default(RequestId::expose);
         fields.push(&request_id);
