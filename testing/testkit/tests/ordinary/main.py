@@ -79,7 +79,9 @@ def cell(counts):
 
 
 def main():
-    parser = argparse.ArgumentParser(".ci/scenarios/ordinary", description=__doc__, epilog=f"Scenarios: {', '.join(SCENARIOS)}")
+    parser = argparse.ArgumentParser(
+        ".ci/scenarios/ordinary", description=__doc__, epilog=f"Scenarios: {', '.join(SCENARIOS)}"
+    )
     parser.add_argument("scenarios", nargs="*", metavar="SCENARIO", help="run only these")
     parser.add_argument("--subject", action="append", help="run only `tree` or `release`")
     options = parser.parse_args()
