@@ -1,5 +1,5 @@
-//! A leader on a bad link while a follower has another fault. An election must not make that worse. Node 1 is the first
-//! leader.
+//! A leader on a bad link while a follower has another fault, or all disks are slow. An election must not make that
+//! worse. Node 1 is the first leader.
 
 use std::time::Duration;
 
@@ -16,6 +16,8 @@ const END: Duration = ms(45_000);
 const MAX_TERM: u64 = 5;
 /// The delay of every reply to a distant leader. An acquire needs one such reply.
 const DELAY: Duration = ms(320);
+/// The longest fsync when all disks are slow.
+const SLOW_SYNC: Duration = ms(300);
 
 #[derive(Clone, Copy, Debug)]
 enum Link {
@@ -110,12 +112,16 @@ fn five_nodes_with_a_distant_leader() {
     check_each_follower_fault(5, Link::Distant);
 }
 
-/// Nodes 2 and 3 are no quorum, and every commit needs one of them.
-#[test]
-fn followers_that_cannot_win_delay_no_commit() {
+/// Nodes 2 and 3 are no quorum of five, and every commit needs one of them.
+fn minority_of_suspicious_followers() -> Faults {
     let mut faults = vec![(ms(4000), Fault::Crash { node: 5, has_power: true, lasts: END })];
     faults.extend([2, 3].map(|from| (BAD, late_replies(from))));
-    let report = play(&loaded(5, faults, 20, ms(25_000)));
+    faults
+}
+
+#[test]
+fn followers_that_cannot_win_delay_no_commit() {
+    let report = play(&loaded(5, minority_of_suspicious_followers(), 20, ms(25_000)));
     assert_eq!(report.term, 1);
     assert!(latency(&report, 100) < Link::Distant.usual_latency(), "{:?}", latency(&report, 100));
 }
@@ -132,5 +138,66 @@ fn followers_that_suspect_a_busy_leader_one_after_another_replace_it_in_one_term
         assert_eq!(report.term, 2);
         assert_ne!(report.leaders[1].1, 1);
         assert!(latency(&report, 100) < ms(1000), "{:?}", latency(&report, 100));
+    }
+}
+
+/// Returns `plan` with fsyncs of up to `SLOW_SYNC` on every node, from well before the bad link.
+fn on_slow_disks(mut plan: Plan) -> Plan {
+    let slow = |node| Fault::SlowDisk { node, sync_time: SLOW_SYNC * 9 / 10..=SLOW_SYNC, lasts: END };
+    plan.faults.extend((1..=plan.nodes).map(|node| (ms(6000), slow(node))));
+    plan.faults.sort_by_key(|&(at, _)| at);
+    plan
+}
+
+/// A hold that ended before the candidate had synced its vote would let the leader win with its longer log.
+#[test]
+fn slow_disks_do_not_keep_a_busy_leader_on_a_bad_link() {
+    for nodes in [3, 5] {
+        for link in [Link::Lossy, Link::Distant] {
+            let report = play(&on_slow_disks(loaded(nodes, link.faults(nodes), 50, END)));
+            assert_eq!(report.term, 2, "{nodes} nodes, {link:?}");
+            assert_ne!(report.leaders[1].1, 1, "{nodes} nodes, {link:?}");
+        }
+    }
+}
+
+/// Checks that a distant leader stays, and that no acquire waits for more than its own fsync and an earlier one.
+#[track_caller]
+fn assert_undelayed_on_slow_disks(nodes: u64, faults: Faults) {
+    let report = play(&on_slow_disks(loaded(nodes, faults, 20, ms(25_000))));
+    assert_eq!(report.term, 1);
+    let longest = latency(&report, 100);
+    assert!(longest < Link::Distant.usual_latency() + 2 * SLOW_SYNC, "{longest:?}");
+}
+
+#[test]
+fn followers_that_cannot_win_delay_no_commit_on_slow_disks() {
+    assert_undelayed_on_slow_disks(5, minority_of_suspicious_followers());
+    for (fault, _) in follower_faults(3).into_iter().filter(|&(_, can_help)| !can_help) {
+        println!("{fault:?}");
+        assert_undelayed_on_slow_disks(3, [Link::Distant.faults(3), vec![(ms(8000), fault)]].concat());
+    }
+}
+
+/// Node 4 supports nodes 2 and 3 and holds back entries for them, but neither gets the support of the other.
+#[test]
+fn candidates_that_cannot_reach_each_other_delay_no_commit_on_slow_disks() {
+    let mut faults = Vec::from([2, 3, 4].map(|from| (BAD, late_replies(from))));
+    faults.extend([(2, 3), (3, 2)].map(|(from, to)| (ms(8000), Fault::Cut { from, to, lasts: END })));
+    assert_undelayed_on_slow_disks(5, faults);
+}
+
+#[test]
+#[ignore = "runs nine faults on three and five nodes"]
+fn a_third_fault_beside_slow_disks_loses_no_hold_and_causes_few_elections() {
+    for nodes in [3, 5] {
+        for link in [Link::Lossy, Link::Distant] {
+            for (fault, _) in follower_faults(nodes) {
+                println!("{nodes} nodes, {link:?}, {fault:?}");
+                let faults = [link.faults(nodes), vec![(ms(8000), fault)]].concat();
+                let report = play(&on_slow_disks(loaded(nodes, faults, 5, END)));
+                assert!(report.term <= MAX_TERM, "term {}", report.term);
+            }
+        }
     }
 }
