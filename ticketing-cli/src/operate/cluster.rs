@@ -90,6 +90,12 @@ impl Session {
     fn replace(&self, ReplaceArgs { old, new, peer, .. }: &ReplaceArgs) -> Result<(), Failure> {
         let old = *old;
         let new = *new;
+        // The outcome of an earlier attempt may have been unknown.
+        if self.member(old).is_err() && self.member(new).is_ok_and(|member| member.is_voter) {
+            return output(format_args!(
+                "nothing to change: node {new} is a voter, and node {old} is not a member\n"
+            ));
+        }
         let there = &self.member(old)?.peer;
         let peer = peer.as_ref().unwrap_or(there);
         self.confirm(&format!(

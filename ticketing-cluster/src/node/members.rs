@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use openraft::async_runtime::watch::WatchReceiver as _;
-use openraft::errors::{ClientWriteError, RaftError};
+use openraft::errors::{ChangeMembershipError, ClientWriteError, RaftError};
 use openraft::{ChangeMembers, EntryPayload, Precondition, ServerState};
 use ticketing_host::input::check_address;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
@@ -96,9 +96,15 @@ impl NodeContext {
     }
 
     /// Promotes the learner `new` and removes the voter `old` in one change, so the number of voters never
-    /// drops.
+    /// drops. Succeeds if that has already happened, because the caller may not know the outcome of an earlier call.
     pub(super) async fn replace(&self, old: u64, new: u64) -> Result<(), MembersError> {
         self.check_leading()?;
+        if self.is_joint_leader() {
+            return Err(in_progress());
+        }
+        if self.member(old).is_none() && self.voters().any(|id| id == new) {
+            return Ok(());
+        }
         let refused = |why: String| Err(MembersError::Refused(why));
         if !self.voters().any(|id| id == old) {
             return refused(format!("node {old} is not a voter, so node {new} cannot replace it"));
@@ -242,8 +248,7 @@ impl NodeContext {
         let current = Arc::clone(&self.raft.server_metrics().borrow_watched().membership_config);
         let mut joint = to_members(current.membership());
         if joint.voters.len() > 1 {
-            let why = "another membership change is in progress; wait for it to complete";
-            return Err(MembersError::Refused(why.to_owned()));
+            return Err(in_progress());
         }
         self.check_voters(&voters, new).await?;
         joint.voters.push(voters.clone());
@@ -272,6 +277,10 @@ fn unknown(id: u64) -> MembersError {
     MembersError::Refused(format!("no such member: {id}; see `ticketing cluster status`"))
 }
 
+fn in_progress() -> MembersError {
+    MembersError::Refused("another membership change is in progress; wait for it to complete".to_owned())
+}
+
 /// Waits for a membership change, with a deadline because it never completes without a quorum.
 async fn wait_for_change<T>(
     deadline: Instant,
@@ -283,12 +292,49 @@ async fn wait_for_change<T>(
         ));
     };
     outcome.map(drop).map_err(|error| match error {
-        RaftError::APIError(ClientWriteError::ForwardToLeader(to)) => {
+        RaftError::APIError(error) => explain(error),
+        RaftError::Fatal(error) => MembersError::Unknown(error.to_string()),
+    })
+}
+
+/// Translates an error of openraft, many of whose own messages contain debug output.
+fn explain(error: ClientWriteError<TypeConfig>) -> MembersError {
+    use ChangeMembershipError::{InProgress, UncommittedLeaderLog};
+
+    match error {
+        ClientWriteError::ForwardToLeader(to) => {
             MembersError::NotLeading { leader: to.leader_node.map(|leader| leader.client_address) }
         }
-        RaftError::APIError(
-            error @ (ClientWriteError::ChangeMembershipError(_) | ClientWriteError::PreconditionFailed(_)),
-        ) => MembersError::Refused(error.to_string()),
-        error => MembersError::Unknown(error.to_string()),
-    })
+        ClientWriteError::LogEntryDiscarded(_) => MembersError::Unknown(
+            "the leader changed before the change was committed; see `ticketing cluster status`".to_owned(),
+        ),
+        ClientWriteError::ChangeMembershipError(InProgress(_)) | ClientWriteError::PreconditionFailed(_) => {
+            in_progress()
+        }
+        ClientWriteError::ChangeMembershipError(UncommittedLeaderLog(_)) => {
+            MembersError::NotLeading { leader: None }
+        }
+        ClientWriteError::ChangeMembershipError(error) => MembersError::Refused(error.to_string()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use openraft::errors::{ForwardToLeader, InProgress};
+
+    use super::*;
+    use crate::record::Place;
+
+    #[test]
+    fn an_interrupted_change_is_explained_without_debug_output() {
+        let discarded =
+            explain(ClientWriteError::LogEntryDiscarded(ForwardToLeader::new(2, Member::default())));
+        assert_eq!(
+            discarded.to_string(),
+            "the outcome is unknown: the leader changed before the change was committed; see `ticketing cluster status`"
+        );
+        let membership_log_id = Some(Place { term: 1, index: 9 }.into());
+        let pending = ChangeMembershipError::InProgress(InProgress { committed: None, membership_log_id });
+        assert_eq!(explain(ClientWriteError::ChangeMembershipError(pending)), in_progress());
+    }
 }

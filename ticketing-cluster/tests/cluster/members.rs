@@ -51,7 +51,9 @@ async fn a_cluster_grows_and_a_member_is_replaced() {
     }
     assert_eq!(voters(&world, leader), left);
     world.start(5).await;
-    world.order(leader, Order::Replace { old: 4, new: 5 }).await.unwrap();
+    for _attempt in 0..2 {
+        world.order(leader, Order::Replace { old: 4, new: 5 }).await.unwrap();
+    }
     world.stop(4).await;
     let left: Vec<u64> = left.into_iter().filter(|&id| id != 4).chain([5]).collect();
     world.grant(&left, "b").await;

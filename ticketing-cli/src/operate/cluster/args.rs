@@ -129,8 +129,8 @@ pub(crate) struct RemoveArgs {
 /// Replace a voter with a new node.
 ///
 /// First start the new node with an unused ID and a cluster file that lists it. The command adds it, waits
-/// for it to catch up, makes it a voter and permanently removes the old node. If the command is interrupted,
-/// run it again to resume.
+/// for it to catch up, makes it a voter and permanently removes the old node. If the command is interrupted
+/// or its outcome is unknown, run it again. It succeeds if the new node votes and the old one is gone.
 #[derive(Args, Debug)]
 #[command(after_long_help = EXIT_CODES)]
 pub(crate) struct ReplaceArgs {
