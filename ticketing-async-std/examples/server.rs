@@ -4,7 +4,7 @@
 //! $ TICKETING_SECRET=... cargo run -p ticketing-async-std --example async_std_server -- 127.0.0.1:5225 '[::1]:5225'
 //! ```
 //!
-//! Without `TICKETING_SECRET`, the server accepts any client.
+//! Without `TICKETING_SECRET`, the server accepts any client. A restart forgets the held locks.
 
 use std::env;
 use std::io::{self, Read as _};
@@ -26,7 +26,8 @@ fn main() -> io::Result<()> {
     }
 
     block_on(async {
-        let server = Server::bind(addresses.as_slice(), ServerConfig::new(secret, fresh_tokens()?)).await?;
+        let config = ServerConfig::new(secret, fresh_tokens()?).in_memory();
+        let server = Server::bind(addresses.as_slice(), config).await?;
         let shutdown = server.handle();
         thread::spawn(move || {
             // Treat a read error like EOF.

@@ -4,7 +4,8 @@
 //! $ TICKETING_SECRET=... cargo run -p ticketing-mio --example mio_server -- 127.0.0.1:5225 '[::1]:5225'
 //! ```
 //!
-//! Without `TICKETING_SECRET`, the server accepts any client. For production, use the `ticketing-mio` binary.
+//! Without `TICKETING_SECRET`, the server accepts any client. A restart forgets the held locks. For
+//! production, use the `ticketing-mio` binary.
 
 use std::env;
 use std::io;
@@ -22,5 +23,6 @@ fn main() -> io::Result<()> {
     if addresses.is_empty() {
         addresses.push(([127, 0, 0, 1], DEFAULT_PORT).into());
     }
-    Server::bind(addresses.as_slice(), ServerConfig::new(secret, fresh_tokens()?))?.run()
+    let config = ServerConfig::new(secret, fresh_tokens()?).in_memory();
+    Server::bind(addresses.as_slice(), config)?.run()
 }

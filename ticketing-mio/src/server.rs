@@ -45,6 +45,8 @@ impl Server {
     /// addresses are bound. IPv6 listeners accept only IPv6, so bind both `[::]` and `0.0.0.0` for dual-stack
     /// service. On Unix, `SO_REUSEADDR` allows an immediate restart. Two servers can never share a port.
     ///
+    /// A port other than 0 needs [`ServerConfig::with_record`] or [`ServerConfig::in_memory`].
+    ///
     /// # Errors
     /// Fails if no address is given, an address cannot be bound, a limit is 0, or the OS random source is
     /// unavailable.

@@ -9,7 +9,7 @@
 //!
 //! # fn both() -> Result<(), Box<dyn std::error::Error>> {
 //! let files = tls::ServerFiles::new("cert.pem", "key.pem");
-//! let mut config = ServerConfig::new(Secret::default(), fresh_tokens()?);
+//! let mut config = ServerConfig::new(Secret::default(), fresh_tokens()?).in_memory();
 //! config.tls = Some(files.read()?);
 //! let server = Server::bind("[::]:5225", config)?;
 //! // Reload after renewing the files. New connections use the new certificate.

@@ -4,7 +4,7 @@
 //! $ TICKETING_SECRET=... cargo run -p ticketing-tokio --example server -- 127.0.0.1:5225 '[::1]:5225'
 //! ```
 //!
-//! Without `TICKETING_SECRET`, the server accepts any client.
+//! Without `TICKETING_SECRET`, the server accepts any client. A restart forgets the held locks.
 
 use std::env;
 use std::io;
@@ -26,7 +26,8 @@ async fn main() -> io::Result<()> {
         addresses.push(([127, 0, 0, 1], DEFAULT_PORT).into());
     }
 
-    let server = Server::bind(addresses.as_slice(), ServerConfig::new(secret, fresh_tokens()?)).await?;
+    let config = ServerConfig::new(secret, fresh_tokens()?).in_memory();
+    let server = Server::bind(addresses.as_slice(), config).await?;
     let shutdown = server.handle();
     tokio::spawn(async move {
         // The first Ctrl-C shuts down gracefully. The second closes all connections immediately.

@@ -170,10 +170,10 @@ impl ServerHandle {
     }
 }
 
-/// Returns a configuration with no secret and tokens starting at 1.
+/// Returns a configuration for any port, with no secret and tokens starting at 1.
 pub fn config() -> ServerConfig {
     let tokens = TokenRange { next: Token::new(1).unwrap(), last: Token::new(u64::MAX).unwrap() };
-    ServerConfig::new(Secret::default(), tokens)
+    ServerConfig::new(Secret::default(), tokens).in_memory()
 }
 
 /// Returns [`config`] with its limits changed by `edit`.

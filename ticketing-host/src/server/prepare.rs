@@ -1,7 +1,7 @@
 //! Builds a server's hub from its configuration and binds its listeners, for every adapter.
 
 use std::io;
-use std::net::ToSocketAddrs;
+use std::net::{SocketAddr, ToSocketAddrs};
 use std::time::SystemTime;
 
 use ticketing_proto::limits::ZeroLimit;
@@ -33,21 +33,36 @@ impl ServerConfig {
     ///
     /// # Errors
     /// Fails if no address is given, an address cannot be bound, a limit is 0, the OS random source is unavailable,
-    /// or the hub rejects the stored state.
+    /// the hub rejects the stored state, or a restart would forget held locks without the caller's consent.
     #[doc(hidden)]
     pub fn into_standalone(mut self, addresses: impl ToSocketAddrs) -> io::Result<Prepared> {
+        let addresses: Vec<SocketAddr> = addresses.to_socket_addrs()?.collect();
+        self.check_restart_policy(&addresses)?;
         let clock = Clock::new();
         let mut hub = Hub::new(clock.now(), self.core()?).map_err(invalid)?;
-        hub.offer_extension(!self.is_base_only);
         hub.with(clock.now(), |table| self.limit(table));
         let history = History::standalone(SystemTime::now(), self.has_admin);
-        let mut prepared = self.prepare(clock, hub, history, addresses)?;
+        let mut prepared = self.prepare(clock, hub, history, addresses.as_slice())?;
         // Restoring starts the quarantine, so it follows the binding, which fails while an earlier server still runs.
         prepared.recorder = self.into_recorder();
         if let Some(recorder) = &mut prepared.recorder {
             recorder.recall(clock.now(), &mut prepared.hub, &Log::new())?;
         }
         Ok(prepared)
+    }
+
+    /// Refuses a server that forgets its holds by accident, if its clients would reach it again after a restart.
+    fn check_restart_policy(&self, addresses: &[SocketAddr]) -> io::Result<()> {
+        let mut addresses = addresses.iter().chain(self.listen.iter().map(|(_, address)| address));
+        if self.has_restart_policy || addresses.all(|address| address.port() == 0) {
+            return Ok(());
+        }
+        Err(io::Error::new(
+            io::ErrorKind::InvalidInput,
+            "the server has a fixed port but no record, so a restart would forget held locks and could grant them \
+             again; call `ServerConfig::with_record`, or `ServerConfig::in_memory` for a test server, or use the \
+             `ticketing-server` crate, which has a state directory",
+        ))
     }
 
     /// Prepares the server of a cluster node that listens on `addresses`, and that clients reach at `address`.

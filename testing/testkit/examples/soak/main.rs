@@ -74,7 +74,7 @@ struct Options {
 fn main() -> Result<ExitCode, Box<dyn Error>> {
     let options = Options::parse();
     let (server_tls, client_tls) = options.tls.then(make_tls).unzip();
-    let mut config = ServerConfig::new(Secret::default(), fresh_tokens()?);
+    let mut config = ServerConfig::new(Secret::default(), fresh_tokens()?).in_memory();
     config.limits = limits(options.workers());
     config.tls = server_tls;
     let server =

@@ -76,6 +76,7 @@ fn run_suite(server: &Running, suite: Suite) -> Report {
 
 fn config(secret: &[u8]) -> ServerConfig {
     ServerConfig::new(Secret::new(secret), fresh_tokens().unwrap())
+        .in_memory()
         .with_checkpoints(Checkpoints::default(), |_| Ok(()))
 }
 

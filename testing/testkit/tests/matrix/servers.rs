@@ -72,7 +72,7 @@ impl ServerKind {
     }
 
     pub(crate) fn start_at(self, address: SocketAddr, settings: Settings<'_>) -> io::Result<Server> {
-        let mut config = ServerConfig::new(settings.secret(), fresh_tokens()?);
+        let mut config = ServerConfig::new(settings.secret(), fresh_tokens()?).in_memory();
         config.tls = settings.tls();
         match self {
             Self::Library(adapter) => {

@@ -17,6 +17,7 @@ use ticketing_host::server::{ServerConfig, fresh_tokens};
 use ticketing_proto::id::Token;
 use ticketing_proto::limits::Limits;
 use ticketing_proto::lock::TokenRange;
+use ticketing_proto::server::Wire;
 use ticketing_proto::wire::auth::Secret;
 use ticketing_testkit::adapter::Adapter;
 use ticketing_testkit::on_each_adapter;
@@ -30,6 +31,7 @@ on_each_adapter! {
     #[ignore = "needs IPv6"] ipv4_and_ipv6_can_be_bound_together_or_separately,
     a_port_can_be_reused_after_shutdown_but_not_shared,
     bind_rejects_an_invalid_configuration,
+    a_fixed_port_needs_a_record_or_in_memory,
     three_thousand_concurrent_connects_are_all_served,
     #[cfg(target_os = "linux")] tcp_keepalive_starts_after_a_minute,
     shutdown_does_not_wait_for_idle_peers,
@@ -41,6 +43,28 @@ on_each_adapter! {
 
 fn tokens(next: u64, last: u64) -> TokenRange {
     TokenRange { next: Token::new(next).unwrap(), last: Token::new(last).unwrap() }
+}
+
+fn a_fixed_port_needs_a_record_or_in_memory(adapter: Adapter) {
+    let port = Port::reserve();
+    let fixed = port.address();
+    let free = SocketAddr::new(fixed.ip(), 0);
+    let start = |addresses: &[SocketAddr], config| Running::on(adapter.flavours()[0], addresses, config);
+    let plain = || ServerConfig::new(Secret::default(), fresh_tokens().unwrap());
+    let mut with_fixed_v3 = plain();
+    with_fixed_v3.listen.push((Wire::V3, fixed));
+    let only_tokens = plain().with_reserve(|| Ok(Token::new(u64::MAX).unwrap()));
+    for refused in
+        [start(&[free, fixed], plain()), start(&[free], with_fixed_v3), start(&[fixed], only_tokens)]
+    {
+        let error = refused.err().expect("the server started").to_string();
+        assert!(
+            ["with_record", "in_memory", "ticketing-server"].iter().all(|it| error.contains(it)),
+            "{error}"
+        );
+    }
+    start(&[free], plain()).unwrap();
+    start(&[fixed], plain().in_memory()).unwrap();
 }
 
 /// N11
