@@ -3,7 +3,7 @@
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Read as _, Write as _};
 use std::os::unix::fs::MetadataExt as _;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use ticketing_host::owner::{check_link, inherit_owner, open};
 
@@ -40,23 +40,40 @@ pub(crate) fn read_existing(path: &Path) -> io::Result<Option<Vec<u8>>> {
 
 /// Replaces a file in the state directory atomically and durably.
 pub(crate) fn replace_file(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    replace_file_with(path, |file| file.write_all(bytes))
+    let replacement = Replacement::write(path, |file| file.write_all(bytes))?;
+    replacement.rename()?;
+    replacement.sync_directory()
 }
 
-/// Like [`replace_file`], for contents that depend on the new file.
-pub(crate) fn replace_file_with(
-    path: &Path,
-    write: impl FnOnce(&mut File) -> io::Result<()>,
-) -> io::Result<()> {
-    let temporary = path.with_extension("new");
-    if temporary.symlink_metadata().is_ok() {
-        fs::remove_file(&temporary).map_err(at(&temporary))?;
+/// A complete new version of a file in the state directory, under a temporary name.
+pub(crate) struct Replacement<'a> {
+    path: &'a Path,
+    temporary: PathBuf,
+    pub(crate) file: File,
+}
+
+impl<'a> Replacement<'a> {
+    /// Creates the new version of `path`, and syncs it.
+    pub(crate) fn write(path: &'a Path, write: impl FnOnce(&mut File) -> io::Result<()>) -> io::Result<Self> {
+        let temporary = path.with_extension("new");
+        if temporary.symlink_metadata().is_ok() {
+            fs::remove_file(&temporary).map_err(at(&temporary))?;
+        }
+        let mut file = File::create_new(&temporary).map_err(at(&temporary))?;
+        inherit_owner(&temporary);
+        write(&mut file).and_then(|()| file.sync_all()).map_err(at(&temporary))?;
+        Ok(Self { path, temporary, file })
     }
-    let mut file = File::create_new(&temporary).map_err(at(&temporary))?;
-    inherit_owner(&temporary);
-    write(&mut file).and_then(|()| file.sync_all()).map_err(at(&temporary))?;
-    fs::rename(&temporary, path).map_err(at(&temporary))?;
-    sync_directory(path.parent().expect("the file is in the state directory"))
+
+    /// Puts the new version in place.
+    pub(crate) fn rename(&self) -> io::Result<()> {
+        fs::rename(&self.temporary, self.path).map_err(at(&self.temporary))
+    }
+
+    /// Makes the rename durable.
+    pub(crate) fn sync_directory(&self) -> io::Result<()> {
+        sync_directory(self.path.parent().expect("the file is in the state directory"))
+    }
 }
 
 /// Gives the entries of `directory` that root created the directory's owner.

@@ -44,6 +44,9 @@
 pub mod calendar;
 pub mod client;
 pub mod clock;
+#[cfg(unix)]
+#[doc(hidden)]
+pub mod identity;
 #[doc(hidden)]
 pub mod input;
 pub mod names;

@@ -17,8 +17,8 @@
 //! - `leases` is the quarantine: how long the next run must grant nothing, counted from its own start. It is
 //!   a duration, so a wrong wall clock cannot shorten it. While the server runs, it is the longest lease of
 //!   the last few minutes. After a clean shutdown, it is the longest remaining lease.
-//! - `file` is the inode number and, where known, the birth time of the state file itself. A mismatch shows
-//!   that the file is a copy, such as a restored backup. Releases that do not write this line ignore it.
+//! - `file` is the inode number and, where known, the birth time of the state file itself. It shows whether
+//!   the file is a copy, such as a restored backup. Releases that do not write this line ignore it.
 //! - A line `checkpoints stored` follows once the directory has the file `checkpoints` (see [`store`]). Older
 //!   releases ignore that file and drop the line.
 //! - `check` is the first 8 bytes of the SHA-256 of the preceding lines.
@@ -38,6 +38,9 @@
 //! A copy says nothing about what the original granted later. The server therefore ignores its holds, waits
 //! for the longest possible lease, and starts at a time-derived token. A block-level snapshot is not
 //! recognizable, so only the token rule in [`first_token::after_restart`] protects it.
+//!
+//! A backup that is written over the files is recognizable only if the state file has been replaced since. The server
+//! therefore also replaces it after it has saved checkpoints, at most once a second.
 //!
 //! # Durability
 //!
@@ -67,6 +70,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rustix::fs::{Access, access};
+use ticketing_host::identity::{FileFacts, FileId};
 use ticketing_host::owner::{inherit_owner, open, open_with};
 use ticketing_host::server::StateStore;
 use ticketing_proto::id::Token;
@@ -75,7 +79,7 @@ use ticketing_proto::lock::{Holds, ShutdownState};
 use tracing::warn;
 
 use self::disk::{Disk, System};
-use self::format::{FileId, State};
+use self::format::State;
 use self::health::StorageHealth;
 use crate::failure::{Failure, SYSTEM};
 
@@ -310,6 +314,15 @@ impl StateDir {
             Ok(())
         } else {
             self.persist(State { has_checkpoints: true, file: None, ..state })
+        }
+    }
+
+    /// Replaces the state file with an equal one, so that an earlier backup of it is recognizable.
+    fn outdate_backups(&mut self) -> io::Result<()> {
+        match self.state {
+            // The shutdown has already replaced the file.
+            Some(state) if !self.is_closed => self.persist_tracked(State { file: None, ..state }),
+            _ => Ok(()),
         }
     }
 
@@ -577,15 +590,14 @@ fn read(path: &Path) -> Result<Option<Found>, Failure> {
     let shown = state.display();
     let mut bytes = Vec::new();
     let actual = match open(&state)
-        .and_then(|mut file| file.read_to_end(&mut bytes).and_then(|_| FileId::of(&file)))
+        .and_then(|mut file| file.read_to_end(&mut bytes).and_then(|_| FileFacts::of(&file)))
     {
         Ok(actual) => actual,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         Err(error) => return Err(Failure::new(SYSTEM, format_args!("{shown} cannot be read: {error}"))),
     };
-    let found = |state: State| {
-        Some(Found { state, is_copy: state.file.is_some_and(|file| !file.is_same_file(actual)) })
-    };
+    let found =
+        |state: State| Some(Found { state, is_copy: state.file.is_some_and(|file| actual.is_copy_of(file)) });
     State::parse(&String::from_utf8_lossy(&bytes)).map(found).map_err(|fault| {
         let longest = MAX_LEASE.as_secs();
         Failure::new(

@@ -145,12 +145,17 @@ impl Log {
     /// Syncs the watermark periodically. A failure ends this loop and fails the next write, which stops the
     /// node.
     pub(crate) async fn keep_watermark_durable(self, environment: Environment) {
-        while let Some(watermark) = self.watermark.clone() {
+        while self.watermark.is_some() {
             sleep(SYNC_INTERVAL).await;
-            if self.write_beside(&environment, move || watermark.sync()).await.is_err() {
+            if self.sync_watermark(&environment).await.is_err() {
                 return;
             }
         }
+    }
+
+    pub(crate) async fn sync_watermark(&self, environment: &Environment) -> io::Result<()> {
+        let Some(watermark) = self.watermark.clone() else { return Ok(()) };
+        self.write_beside(environment, move || watermark.sync()).await
     }
 
     /// Records that the log has lost acknowledged entries, so that it is never opened again.

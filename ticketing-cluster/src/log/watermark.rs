@@ -10,20 +10,20 @@
 //! The file also records its own birth time, which reveals a copy of the directory. No other file suits that:
 //!
 //! - It changes with every write to the log, so a restore that skips unchanged files, as rsync does, replaces it.
-//! - Every start replaces it. A release before 0.3.0 thereby drops the birth time instead of leaving an outdated one,
-//!   and an overlay file system never has to copy it up for a write.
+//! - It is small enough to be replaced after each sync, so a backup that is written over it has an earlier time.
+//! - Every start replaces it, so an overlay file system never has to copy it up for a write.
 
-use std::fs::File;
-use std::io::{self, ErrorKind, Write as _};
+mod file;
+
+use std::io::{self, ErrorKind};
 use std::os::unix::fs::FileExt as _;
-use std::path::{Path, PathBuf};
-use std::sync::{Mutex, MutexGuard};
+use std::path::Path;
 use std::time::Duration;
 
-use ticketing_host::owner::open_with;
+use ticketing_host::identity::FileFacts;
 
-use crate::birth::{self, birth_time};
-use crate::files::{at, copy_error, open_existing, read_existing, replace_file, replace_file_with};
+pub(crate) use self::file::WatermarkFile;
+use crate::files::{at, open_existing, read_existing};
 use crate::record::unsupported;
 
 /// The pause between two syncs of the watermark.
@@ -48,7 +48,7 @@ pub trait Watermark: Send + Sync + 'static {
     /// ignored.
     fn raise(&self, position: u64) -> io::Result<()>;
 
-    /// Makes the recorded position durable. May block. After an error, `raise` fails too.
+    /// Makes the recorded position durable, and earlier backups recognizable. May block. After an error, `raise` fails too.
     fn sync(&self) -> io::Result<()>;
 }
 
@@ -102,16 +102,16 @@ impl Mark {
 
 /// Returns whether the watermark file is a copy of the one that a node wrote. Without two birth times, it is not.
 pub(crate) fn is_copy(path: &Path) -> io::Result<bool> {
-    // Both times come from one open file, because a node that is starting replaces it.
+    // Both times come from one open file, because a running node replaces it.
     let Some(file) = open_existing(path)? else { return Ok(false) };
-    let actual = birth_time(&file.metadata().map_err(at(path))?);
+    let actual = FileFacts::of(&file).map_err(at(path))?;
     let mut bytes = [0; 16];
     let recorded = match file.read_exact_at(&mut bytes, BIRTH_AT as u64) {
         Ok(()) => Some(u128::from_be_bytes(bytes)),
         Err(error) if error.kind() == ErrorKind::UnexpectedEof => None,
         Err(error) => return Err(at(path)(error)),
     };
-    Ok(birth::is_copy(recorded, actual))
+    Ok(actual.is_born_after(recorded).unwrap_or(false))
 }
 
 fn contents(mark: Mark, born: Option<u128>) -> Vec<u8> {
@@ -124,66 +124,4 @@ fn contents(mark: Mark, born: Option<u128>) -> Vec<u8> {
         bytes.extend(born.to_be_bytes());
     }
     bytes
-}
-
-/// A watermark in a file.
-pub(crate) struct WatermarkFile {
-    path: PathBuf,
-    file: File,
-    /// The latest mark, or the error of a failed sync.
-    latest: Mutex<io::Result<Mark>>,
-    /// The durable position. Locked for the duration of a sync.
-    durable: Mutex<u64>,
-}
-
-impl WatermarkFile {
-    /// Durably replaces the file with one that contains `mark` and is not a [copy](is_copy). Blocks.
-    pub(crate) fn create(path: PathBuf, mark: Mark) -> io::Result<Self> {
-        let mut born = None;
-        replace_file_with(&path, |file| {
-            born = birth_time(&file.metadata()?);
-            file.write_all(&contents(mark, born))
-        })?;
-        // If the file system changed the time on the write or the rename, every restart would be refused.
-        if is_copy(&path)? {
-            born = None;
-            replace_file(&path, &contents(mark, born))?;
-        }
-        if born.is_none() {
-            tracing::info!(path = %path.display(), "a restored backup cannot be recognized on this file system");
-        }
-        let file = open_with(File::options().write(true), &path).map_err(at(&path))?;
-        Ok(Self { path, file, latest: Mutex::new(Ok(mark)), durable: Mutex::new(mark.position) })
-    }
-
-    fn latest(&self) -> MutexGuard<'_, io::Result<Mark>> {
-        self.latest.lock().expect("not poisoned")
-    }
-}
-
-impl Watermark for WatermarkFile {
-    fn raise(&self, position: u64) -> io::Result<()> {
-        let mut latest = self.latest();
-        let mark = latest.as_mut().map_err(|error| copy_error(error))?;
-        if position > mark.position {
-            mark.position = position;
-            self.file.write_all_at(&mark.encode(), LATEST_AT as u64).map_err(at(&self.path))?;
-        }
-        Ok(())
-    }
-
-    fn sync(&self) -> io::Result<()> {
-        let mut durable = self.durable.lock().expect("not poisoned");
-        let mark = *self.latest().as_ref().map_err(copy_error)?;
-        if mark.position > *durable {
-            let written = self.file.write_all_at(&mark.encode(), STABLE_AT as u64);
-            let synced = written.and_then(|()| self.file.sync_data()).map_err(at(&self.path));
-            if let Err(error) = synced {
-                *self.latest() = Err(copy_error(&error));
-                return Err(error);
-            }
-            *durable = mark.position;
-        }
-        Ok(())
-    }
 }

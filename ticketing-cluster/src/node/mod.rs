@@ -395,6 +395,9 @@ impl Node {
             tracing::warn!(%error, "Raft did not shut down cleanly");
         }
         tasks.shutdown().await;
+        if let Err(error) = context.log.sync_watermark(context.state.environment()).await {
+            tracing::warn!(%error, "failed to sync the watermark");
+        }
         drop((context, admin));
         closed.wait().await;
     }

@@ -80,8 +80,11 @@ impl Stored {
             dir.lock().unwrap_or_else(PoisonError::into_inner).record_checkpoints()?;
         }
         let health = Arc::clone(&dir.lock().unwrap_or_else(PoisonError::into_inner).health);
-        let mut writer =
-            Writer { store: WatchedStore::new(store)?, dir, is_recorded: self.contents.is_some() };
+        let replaced = Arc::clone(&dir);
+        let outdate_backups =
+            move || replaced.lock().unwrap_or_else(PoisonError::into_inner).outdate_backups();
+        let store = WatchedStore::new(store, outdate_backups)?;
+        let mut writer = Writer { store, dir, is_recorded: self.contents.is_some() };
         let save = move |records: &[u8]| health.checkpoints.track(|| writer.save(records));
         Ok(config.with_checkpoints(self.into_checkpoints(), save))
     }

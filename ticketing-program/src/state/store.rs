@@ -25,6 +25,7 @@ use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
 use sha2::{Digest as _, Sha256};
+use ticketing_host::identity::{FileFacts, FileId};
 use ticketing_host::owner::open_with;
 use ticketing_proto::lock::{Change, Checkpoints};
 use tracing::warn;
@@ -32,7 +33,6 @@ use tracing::warn;
 pub(super) use self::watch::WatchedStore;
 use super::CHUNK_LEN;
 use super::disk::{Disk, create_empty, with_path};
-use super::format::FileId;
 
 pub(super) const STORE: &str = "checkpoints";
 const TEMPORARY: &str = "checkpoints.new";
@@ -112,7 +112,7 @@ impl Contents {
     /// Reads a store. An error of kind `InvalidData` describes its damage.
     pub(super) fn read(mut file: &File) -> io::Result<Self> {
         file.rewind()?;
-        Self::parse(file, FileId::of(file)?)
+        Self::parse(file, FileFacts::of(file)?)
     }
 
     /// Returns whether a store matches its checksum. The records are never in memory.
@@ -132,7 +132,7 @@ impl Contents {
     }
 
     /// Decodes a store in chunks.
-    fn parse(mut input: impl Read, actual: FileId) -> io::Result<Self> {
+    fn parse(mut input: impl Read, actual: FileFacts) -> io::Result<Self> {
         let damage = |why: &str| io::Error::new(io::ErrorKind::InvalidData, why);
         let mut header = [0; HEADER_LEN];
         input.read_exact(&mut header).map_err(|error| match error.kind() {
@@ -159,7 +159,7 @@ impl Contents {
         if confirmed.header(id) != header || !records.is_empty() {
             return Err(damage("it is corrupt"));
         }
-        Ok(Self { checkpoints, is_copy: !id.is_same_file(actual), confirmed })
+        Ok(Self { checkpoints, is_copy: actual.is_copy_of(id), confirmed })
     }
 }
 

@@ -112,9 +112,9 @@ fn id_change_on_rename_is_not_mistaken_for_a_copy() {
     let dir = tempfile::tempdir().expect("a directory");
     fs::write(dir.path().join(STATE), "tokens up to 999\n").expect("written");
     // File creation times are coarse, so wait until a new file's ID differs from the state file's.
-    let id = |file: File| FileId::of(&file).expect("an id");
-    let old = id(File::open(dir.path().join(STATE)).expect("opened"));
-    while id(tempfile::tempfile_in(dir.path()).expect("a file")).is_same_file(old) {
+    let old = FileId::of(&File::open(dir.path().join(STATE)).expect("opened")).expect("an id");
+    while !FileFacts::of(&tempfile::tempfile_in(dir.path()).expect("a file")).expect("facts").is_copy_of(old)
+    {
         std::thread::yield_now();
     }
     StateDir::open_on(dir.path(), Box::new(Copying)).expect("opened").reserve(1000).expect("reserved");
@@ -496,11 +496,4 @@ fn a_released_state_file_with_checkpoints_keeps_its_tokens_and_quarantine() {
         State { tokens: 999 + (1 << 20), leases: 250, file, has_checkpoints: true }.encode(),
         include_str!("../../tests/fixtures/0.1.13-crash/tokens")
     );
-}
-
-#[test]
-fn files_are_compared_by_birth_time_or_else_by_inode() {
-    let id = |inode, born| FileId { inode, born };
-    assert!(id(1, Some(5)).is_same_file(id(2, Some(5))) && !id(1, Some(5)).is_same_file(id(1, Some(6))));
-    assert!(id(1, None).is_same_file(id(1, Some(5))) && !id(1, None).is_same_file(id(2, None)));
 }

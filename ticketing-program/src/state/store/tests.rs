@@ -19,7 +19,7 @@ fn records(key: &str, number: u64) -> Vec<u8> {
 }
 
 fn parse(bytes: &[u8]) -> io::Result<Contents> {
-    Contents::parse(bytes, FileId { inode: 0, born: None })
+    Contents::parse(bytes, FileFacts::default())
 }
 
 fn number(bytes: &[u8], key: &str) -> u64 {
@@ -248,7 +248,7 @@ fn changed_file_is_written_again_without_a_save() {
     for tamper in TAMPERING {
         let dir = tempfile::tempdir().unwrap();
         let (store, old) = store_and_old_copy(dir.path(), Box::new(System));
-        let store = WatchedStore::new(store).unwrap();
+        let store = WatchedStore::new(store, || Ok(())).unwrap();
         tamper(&dir.path().join(STORE), &old);
         drop(store);
         assert_eq!(number(&fs::read(dir.path().join(STORE)).unwrap(), "job"), 2);
