@@ -1,5 +1,7 @@
 //! Diagnoses cluster problems and suggests remedies, for `cluster status` and the admin API.
 
+use std::collections::BTreeMap;
+
 use ticketing_cluster::MAX_LAG;
 use ticketing_program::admin::{Cluster, Finding, MAX_SILENCE, Member, is_slow};
 
@@ -14,6 +16,8 @@ pub struct QueriedNode {
     pub is_joint: bool,
     /// Its warnings, which explain why it has not joined.
     pub warnings: Vec<String>,
+    /// The peer addresses that it knows from cluster files, by id.
+    pub listed_peers: BTreeMap<u64, String>,
 }
 
 /// Returns all findings at the Unix time `now`, with the faults first.
@@ -21,7 +25,7 @@ pub struct QueriedNode {
 pub fn findings(cluster: &Cluster, queried: Option<&QueriedNode>, now: u64) -> Vec<Finding> {
     let local = queried.and_then(|node| local_fault(node, cluster));
     let mut all: Vec<Finding> = local.map(|text| Finding::new(true, text)).into_iter().collect();
-    all.extend(of_members(cluster));
+    all.extend(of_members(cluster, queried));
     for node in &cluster.diagnostics {
         let id = node.id;
         // Established connections and resumed sessions keep such a cluster working, but a stopped node cannot rejoin.
@@ -36,7 +40,10 @@ pub fn findings(cluster: &Cluster, queried: Option<&QueriedNode>, now: u64) -> V
 }
 
 /// Returns a fault that the leader's survey does not show.
-fn local_fault(QueriedNode { id, is_joint, warnings }: &QueriedNode, cluster: &Cluster) -> Option<String> {
+fn local_fault(
+    QueriedNode { id, is_joint, warnings, .. }: &QueriedNode,
+    cluster: &Cluster,
+) -> Option<String> {
     if !cluster.members.iter().any(|member| member.id == *id) {
         let state = match cluster.members.is_empty() {
             true => "has not joined a cluster yet.",
@@ -50,7 +57,7 @@ fn local_fault(QueriedNode { id, is_joint, warnings }: &QueriedNode, cluster: &C
 }
 
 /// Returns the findings about the quorum and its members.
-fn of_members(cluster: &Cluster) -> Vec<Finding> {
+fn of_members(cluster: &Cluster, queried: Option<&QueriedNode>) -> Vec<Finding> {
     let voters: Vec<&Member> = cluster.members.iter().filter(|member| member.is_voter).collect();
     let silent: Vec<&Member> = voters.iter().copied().filter(|member| member.fault.is_some()).collect();
     let there = voters.len() - silent.len();
@@ -130,16 +137,22 @@ fn of_members(cluster: &Cluster) -> Vec<Finding> {
             .count()
             .checked_sub(needed)
             .map_or_default(|spare| format!(" The cluster now tolerates {}.", tolerance(spare)));
+        let (remedy, reason_to_replace) = match changed_address(member, queried) {
+            Some(change) => {
+                (format!("{change} If the node has moved, restore the old address."), "To move it")
+            }
+            None => ("Restart the node.".to_owned(), "If its disk is lost"),
+        };
         let replace = match there >= needed {
             true => format!(
-                " If its disk is lost:\n  \
+                " {reason_to_replace}:\n  \
                  1. Issue a new node: ticketing cluster issue --dir DIR --replace {id} [HOST]\n  \
                  2. Start the new node.\n  \
                  3. Run the command that step 1 prints: ticketing cluster replace {id} NEW-ID"
             ),
             false => String::new(),
         };
-        say(true, format!("Node {id} {heard} ({fault}).{spare} Restart the node.{replace}"));
+        say(true, format!("Node {id} {heard} ({fault}).{spare} {remedy}{replace}"));
     }
     for text in
         voters.iter().filter(|voter| voter.fault.is_none()).filter_map(|voter| problem(cluster, voter))
@@ -152,8 +165,10 @@ fn of_members(cluster: &Cluster) -> Vec<Finding> {
             match (fault, lag) {
                 _ if is_slow(member) => slowness(member),
                 (Some(fault), _) => {
+                    let change =
+                        changed_address(member, queried).map_or_default(|change| format!(" {change}"));
                     format!(
-                        "Learner {id} is unreachable ({fault}). To remove it: ticketing cluster \
+                        "Learner {id} is unreachable ({fault}).{change} To remove it: ticketing cluster \
                          remove {id}"
                     )
                 }
@@ -185,6 +200,13 @@ fn of_members(cluster: &Cluster) -> Vec<Finding> {
         );
     }
     all
+}
+
+/// Names both peer addresses of `member`, if a cluster file has another one than the cluster.
+fn changed_address(Member { id, peer, .. }: &Member, queried: Option<&QueriedNode>) -> Option<String> {
+    let listed = queried?.listed_peers.get(id)?;
+    (listed != peer)
+        .then(|| format!("A cluster file gives it the address {listed}, but the cluster still uses {peer}."))
 }
 
 /// Returns whether an expired certificate, on either side, kept `member` from reporting. Such a member is running.

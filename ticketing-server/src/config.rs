@@ -85,7 +85,7 @@ impl Config {
     ///
     /// # Errors
     /// Fails if the server would not start, or clients or peers would reject its certificate.
-    pub fn check(&self, warn: impl FnOnce(fmt::Arguments<'_>)) -> Result<(), Failure> {
+    pub fn check(&self, warn: impl FnMut(fmt::Arguments<'_>)) -> Result<(), Failure> {
         match &self.node {
             Some(node) => node.check(&self.settings, &self.http, warn),
             None => self.settings.check_files(),

@@ -2,6 +2,7 @@
 
 mod admin;
 mod health;
+mod moves;
 mod reach;
 mod secrets;
 mod setup;
@@ -19,6 +20,7 @@ use tracing::{error, info};
 
 use self::admin::AdminView;
 use self::health::Health;
+use self::moves::Moves;
 pub(crate) use self::setup::NodeSetup;
 use self::setup::start_failure;
 pub use self::setup::{ClusterSource, Membership};
@@ -95,8 +97,10 @@ pub(crate) async fn start(
     let health = track_health(settings, &node, &node_server, hooks);
     tokio::spawn(Arc::clone(&health).compare_periodically());
     tokio::spawn(log_long_waits(node_server.lead.clone()));
-    admin::accept_requests(&node.handle(), service.clone(), Arc::clone(&health));
-    hooks.node = Some(Arc::new(AdminView::new(node.handle(), health, v3_fingerprint)));
+    tokio::spawn(moves::announce(node.handle(), setup.node.clone()));
+    let moves = Arc::new(Moves::new(&setup.cluster.nodes));
+    admin::accept_requests(&node.handle(), service.clone(), Arc::clone(&health), Arc::clone(&moves));
+    hooks.node = Some(Arc::new(AdminView::new(node.handle(), health, moves, v3_fingerprint)));
     hooks.lock_service = Some(service);
     Ok((server, StartedNode { node, server: node_server, runtime: runtime.clone(), start }))
 }

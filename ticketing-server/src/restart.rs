@@ -153,7 +153,7 @@ impl Restart {
         }
         let read = || match &next.node {
             _ if largest_file(directory) > MAX_STATE_FILE => Ok(()),
-            Some(setup) => setup.check_storage(),
+            Some(setup) => setup.check_storage().map(drop),
             None => next.settings.check_files(),
         };
         // The server may have replaced a file during the first attempt.

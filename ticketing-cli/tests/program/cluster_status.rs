@@ -43,7 +43,12 @@ fn status(arguments: &[&str], edit: impl Fn(&mut Value) + Send + 'static) -> Out
             });
             edit(&mut state);
             let id = state["node"]["id"].as_u64().expect("an id");
-            let queried = QueriedNode { id, is_joint: state["is_joint"] == true, warnings: Vec::new() };
+            let queried = QueriedNode {
+                id,
+                is_joint: state["is_joint"] == true,
+                warnings: Vec::new(),
+                listed_peers: [].into(),
+            };
             let cluster = serde_json::from_value(state.clone()).expect("a cluster");
             state["findings"] = json!(findings(&cluster, Some(&queried), 0));
             let body = state.to_string();

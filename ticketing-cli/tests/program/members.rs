@@ -1,16 +1,19 @@
 //! Rolling restarts, membership changes, and migration from a standalone server (`CL-16`, `CL-18`).
 
+use std::fs::File;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
-use std::process::Output;
+use std::process::{Output, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
 use nix::sys::signal::Signal;
 use serde_json::Value;
+use ticketing_testkit::port::Port;
 use ticketing_tokio::{AcquireOptions, ClientBuilder};
 
 use crate::cluster::Cluster;
+use crate::input::assert_exit;
 use crate::serve::single_node;
 use crate::support::{Running, Server, Wire, eventually, stderr, stdout, ticketing};
 
@@ -132,7 +135,13 @@ fn members_can_be_added_promoted_replaced_and_removed() {
     cluster.change(1, &["promote", "4"]);
     cluster.change(1, &["transfer", "4"]);
     cluster.start_new_node(5);
-    cluster.change(4, &["replace", "2", "5", &cluster.peer(5)]);
+    // An operator repeats a replacement whose outcome is unknown.
+    for _attempt in 0..2 {
+        cluster.change(4, &["replace", "2", "5", &cluster.peer(5)]);
+    }
+    for mistake in [&["remove", "2", "--yes"][..], &["replace", "2", "9", "--yes"]] {
+        assert_exit(&cluster.operate(4, mistake), 75, "node 2 is not a member");
+    }
     cluster.change(4, &["remove", "3"]);
     cluster.wait_until_healthy(4);
     let status: Value =
@@ -199,7 +208,7 @@ fn failures_are_diagnosed_and_changes_that_lose_quorum_are_rejected() {
 
     std::fs::remove_dir_all(cluster.evidence.path(&lost.to_string())).expect("a directory");
     let mut command = cluster.command(lost);
-    command.stdout(std::process::Stdio::null());
+    command.stdout(Stdio::null());
     let mut wiped = Running::spawn_piped(&mut command);
     assert_eq!(wiped.code(), Some(64), "a restart would not help");
     let text = wiped.stderr();
@@ -219,7 +228,7 @@ fn a_new_cluster_continues_standalone_tokens_after_the_leases_expire() {
     let cluster = Cluster::empty(2);
     let state = cluster.evidence.text("2");
     let check = || {
-        let output = cluster.command(2).arg("--check-config").stderr(std::process::Stdio::piped()).output();
+        let output = cluster.command(2).arg("--check-config").stderr(Stdio::piped()).output();
         output.expect("it starts")
     };
     let server = Server::with(&["--state-dir", &state, "--first-token", "9000000000000000"]);
@@ -302,5 +311,32 @@ fn adding_a_node_at_a_members_address_names_that_member() {
     for id in 1..=3 {
         let output = cluster.operate(1, &["add", "4", &cluster.peer(id), "--yes"]);
         assert!(stderr(&output).contains(&format!("found node {id} at that address instead")), "{output:?}");
+    }
+}
+
+/// Only the moved node reads the new cluster file.
+#[test]
+fn a_changed_address_is_named_beside_the_stored_one() {
+    let mut cluster = Cluster::start();
+    cluster.wait_until_healthy(1);
+    cluster.end(3, Signal::SIGTERM);
+    let port = Port::reserve();
+    let old = cluster.peer(3);
+    let new = port.address().to_string();
+    let file = cluster.evidence.read("cluster.toml");
+    cluster.evidence.write("cluster.toml", file.replace(&format!("{old}\""), &format!("{new}\"")));
+    let both = format!("address {new}, but the cluster still uses {old}");
+
+    let check = cluster.command(3).arg("--check-config").stderr(Stdio::piped()).output().unwrap();
+    assert_exit(&check, 0, &both);
+    let mut command = cluster.command(3);
+    command.stderr(File::create(cluster.evidence.path("moved.log")).unwrap());
+    let _moved = Server::spawn(command);
+    eventually("a warning", || cluster.evidence.read("moved.log").contains(&both));
+    for by in [1, 3] {
+        eventually("the status names the change", || {
+            let status = stdout(&cluster.operate(by, &["status"]));
+            status.contains(&both) && !status.contains("Restart the node")
+        });
     }
 }

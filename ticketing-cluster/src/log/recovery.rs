@@ -26,7 +26,7 @@ use ticketing_host::owner::{check_link, open, open_with};
 
 use super::format::{LogHeader, LogTypes};
 use crate::files::at;
-use crate::record::{Content, MAX_LEVEL, Place, unsupported};
+use crate::record::{Content, MAX_LEVEL, Members, Place, unsupported};
 
 /// The smallest unit that a disk writes atomically.
 const SECTOR: usize = 512;
@@ -44,6 +44,8 @@ pub(crate) struct Scan {
     pub(crate) purged: Option<Place>,
     /// The offset of the end of the last intact record.
     pub(crate) end: Option<u64>,
+    /// The last membership that was appended.
+    pub(crate) members: Option<Members>,
     /// The last entry before the oldest segment.
     preceding: Option<Place>,
     torn: Vec<TornTail>,
@@ -165,6 +167,9 @@ impl Scan {
                 Ok(WALRecord::Action(action)) => {
                     self.is_used = true;
                     let purged = if let RaftLogAction::PurgeUpto(id) = action { Some(id) } else { None };
+                    if let RaftLogAction::Append(_, Content::Members(members)) = &action {
+                        self.members = Some(members.clone());
+                    }
                     match (action, &mut self.entries) {
                         (RaftLogAction::Append((_, index), content), Some(entries)) => {
                             entries.insert(index, content);

@@ -15,6 +15,7 @@ use super::peer_time::PeerTime;
 use super::proposals::Proposals;
 use super::role::Role;
 use super::timers::Timing;
+use crate::config::NodeAddresses;
 use crate::log::Log;
 use crate::order::{CertificateExpiry, Report};
 use crate::peer::{CONNECT_ROUND_TRIPS, Failover, PeerConnector, Request, Response, timeout_error};
@@ -29,6 +30,8 @@ pub(super) struct NodeContext {
     pub(super) state: StateView,
     /// Whether the node started without a log.
     pub(super) started_empty: bool,
+    /// The nodes in the cluster file.
+    pub(super) listed: Vec<NodeAddresses>,
     /// The checkpoints that a new cluster starts with.
     pub(super) seed: Arc<Checkpoints>,
     pub(super) connector: Arc<PeerConnector>,

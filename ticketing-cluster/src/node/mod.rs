@@ -1,5 +1,6 @@
 //! A cluster node: startup, background tasks and shutdown.
 
+mod addresses;
 mod admin;
 mod bootstrap;
 mod changes;
@@ -124,13 +125,14 @@ impl Node {
         Self::start_with(config, opened).await
     }
 
-    /// Checks the stored state without modifying it. It is safe to call while the node is running. Performs
-    /// blocking I/O.
+    /// Checks the stored state without modifying it, and returns warnings about the configuration. It is safe to call
+    /// while the node is running. Performs blocking I/O.
     ///
     /// # Errors
     /// [`StartError::Storage`]
-    pub fn check(config: &NodeConfig) -> Result<(), StartError> {
-        store::check(config).map_err(StartError::Storage)
+    pub fn check(config: &NodeConfig) -> Result<Vec<String>, StartError> {
+        let members = store::check(config).map_err(StartError::Storage)?;
+        Ok(addresses::warnings(&config.cluster.nodes, &members.nodes))
     }
 
     pub(crate) fn environment(&self) -> &Environment {
@@ -173,6 +175,9 @@ impl Node {
             raft.with_raft_state(|state| state.membership_state.effective().membership().clone()).await;
         let members = members.map_err(|error| StartError::Engine(error.to_string()))?;
         handshake.set_members(members.nodes().map(|(&id, member)| (id, member.instance)));
+        for warning in addresses::warnings(&config.cluster.nodes, members.nodes()) {
+            tracing::warn!("{warning}");
+        }
 
         let proposals = Proposals::new(raft.clone(), config.proposal_timeout);
         let (role, role_receiver) = watch::channel(Role::NoLeader);
@@ -192,6 +197,7 @@ impl Node {
             connector: Arc::clone(&connector),
             failover: Arc::clone(&failover),
             started_empty: members.nodes().next().is_none(),
+            listed: config.cluster.nodes.clone(),
             seed: Arc::clone(&config.checkpoints),
             proposals: Arc::clone(&proposals),
             role: role_receiver,

@@ -8,6 +8,7 @@ use openraft::Instant as _;
 use openraft::async_runtime::watch::WatchReceiver as _;
 use ticketing_proto::histogram::Histogram;
 
+use super::addresses;
 use super::context::NodeContext;
 use super::role::Role;
 use crate::peer::PeerTls;
@@ -147,7 +148,7 @@ impl NodeContext {
             writes,
             is_joint: membership.get_joint_config().len() > 1,
             members: members.collect(),
-            warnings: self.warnings(),
+            warnings: [addresses::warnings(&self.listed, membership.nodes()), self.warnings()].concat(),
             feature_level: self.state.level().into(),
             max_feature_level: MAX_LEVEL.into(),
             peer_certificate_expiry: self.connector.tls.as_ref().and_then(PeerTls::expiry),

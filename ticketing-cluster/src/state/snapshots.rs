@@ -8,7 +8,7 @@ use bytes::Bytes;
 
 use super::snapshot;
 use crate::files::{open_existing, read_existing, replace_file};
-use crate::record::Place;
+use crate::record::{Members, Place};
 
 /// Stores the latest snapshot. Both methods may block.
 pub trait Snapshots: Send + Sync + 'static {
@@ -46,11 +46,13 @@ impl SnapshotFile {
         self.directory.join("snapshot")
     }
 
-    /// Verifies the snapshot without loading it, and returns the last entry that it includes. Blocks.
-    pub(crate) fn verify(&self) -> io::Result<Option<Place>> {
-        let Some(file) = open_existing(&self.path())? else { return Ok(None) };
+    /// Verifies the snapshot without loading it, and returns the last entry that it includes and its members.
+    /// Blocks.
+    pub(crate) fn verify(&self) -> io::Result<(Option<Place>, Members)> {
+        let Some(file) = open_existing(&self.path())? else { return Ok(Default::default()) };
         let len = file.metadata()?.len();
-        Ok(snapshot::verify(BufReader::new(file), len)?.applied)
+        let header = snapshot::verify(BufReader::new(file), len)?;
+        Ok((header.applied, header.members.1))
     }
 }
 

@@ -17,7 +17,7 @@ use crate::environment::Environment;
 use crate::files::{at, check_writable, inherit_owners, sync_ancestors, sync_directory, sync_existing};
 use crate::log::{Disk, LogHeader, Mark, Memory, Scan, WatermarkFile, is_copy, segments};
 use crate::opened::{Opened, check_complete, check_synced};
-use crate::record::BASE_LEVEL;
+use crate::record::{BASE_LEVEL, Members};
 use crate::state::{
     Archive, SnapshotFile, SnapshotInMemory, Snapshots as _, StateMachine, replay_checkpoints,
 };
@@ -37,14 +37,16 @@ pub(crate) async fn open(config: &NodeConfig) -> io::Result<Opened> {
     Ok(opened)
 }
 
-/// Runs the validation of [`open`] without creating, locking or modifying anything, or loading the state. Blocks.
-pub(crate) fn check(config: &NodeConfig) -> io::Result<()> {
-    let Storage::Directory(directory) = &config.storage else { return Ok(()) };
+/// Runs the validation of [`open`] without creating, locking or modifying anything, or loading the state. Returns
+/// the stored members. Blocks.
+pub(crate) fn check(config: &NodeConfig) -> io::Result<Members> {
+    let Storage::Directory(directory) = &config.storage else { return Ok(Members::default()) };
     let log = directory.join(LOG);
     Disk::config(&log)?;
-    validate(directory, config)?;
+    let scan = validate(directory, config)?;
     let files = segments(&log)?.into_iter().map(|(_, path)| path);
-    files.chain([log, directory.clone()]).try_for_each(|path| check_writable(&path))
+    files.chain([log, directory.clone()]).try_for_each(|path| check_writable(&path))?;
+    Ok(scan.members.unwrap_or_default())
 }
 
 /// Reads the checkpoints in the state directory of a stopped node, without modifying it (`CP-6`). Blocks.
@@ -162,13 +164,14 @@ fn read(directory: &Path, config: &NodeConfig) -> io::Result<Scan> {
     // The order matters if the node is running. It writes the log before it raises the watermark, and saves a
     // snapshot before it purges the entries that the snapshot covers.
     let mark = Mark::read(&directory.join(WATERMARK))?;
-    let scan = Scan::of(&directory.join(LOG))?;
+    let mut scan = Scan::of(&directory.join(LOG))?;
     if let Some(header) = &scan.header {
         header.check(directory, &config.cluster.name, config.id)?;
         check_not_a_copy(directory)?;
     }
     let snapshot = SnapshotFile::new(directory);
-    let applied = snapshot.verify().map_err(at(&snapshot.path()))?;
+    let (applied, members) = snapshot.verify().map_err(at(&snapshot.path()))?;
+    scan.members.get_or_insert(members);
     check_complete(scan.is_used, scan.purged, applied).map_err(at(directory))?;
     // A release before 0.1.3 ignored the watermark, and may have created another log here after a rollback.
     let is_for_log = |mark: &Mark| scan.header.as_ref().is_none_or(|header| header.instance == mark.instance);

@@ -14,6 +14,7 @@ use tokio::sync::Semaphore;
 use tokio::task::JoinError;
 
 use super::health::{self, Health};
+use super::moves::Moves;
 use crate::advice::{QueriedNode, findings};
 
 /// Limit on concurrent `/api/cluster` requests, each of which opens peer connections.
@@ -24,14 +25,22 @@ pub(super) const LOCK_REQUESTS: usize = 4;
 pub(super) const HISTORY_REQUESTS: usize = 2;
 
 /// Answers the requests of other members. They run on the current runtime, not on the node's.
-pub(super) fn accept_requests(node: &NodeHandle, service: LockService, health: Arc<Health>) {
+pub(super) fn accept_requests(
+    node: &NodeHandle,
+    service: LockService,
+    health: Arc<Health>,
+    moves: Arc<Moves>,
+) {
     let runtime = Handle::current();
     node.accept_requests(move |request| {
         let service = service.clone();
         let health = Arc::clone(&health);
+        let moves = Arc::clone(&moves);
         let answer = runtime.spawn(async move {
             if request == health::REQUEST {
                 health.answer().await
+            } else if moves.receive(&request) {
+                Ok(Vec::new())
             } else {
                 Ok(service.answer(&request).await)
             }
@@ -53,13 +62,19 @@ pub(super) struct AdminView {
     /// Enforces [`HISTORY_REQUESTS`].
     history_requests: Arc<Semaphore>,
     health: Arc<Health>,
+    moves: Arc<Moves>,
     /// Set if the node listens for V3 clients.
     v3_fingerprint: Option<String>,
 }
 
 impl AdminView {
     /// Creates a view whose requests run on the current runtime.
-    pub(super) fn new(node: NodeHandle, health: Arc<Health>, v3_fingerprint: Option<String>) -> Self {
+    pub(super) fn new(
+        node: NodeHandle,
+        health: Arc<Health>,
+        moves: Arc<Moves>,
+        v3_fingerprint: Option<String>,
+    ) -> Self {
         let requests = Arc::new(Semaphore::new(CLUSTER_REQUESTS));
         let lock_requests = Arc::new(Semaphore::new(LOCK_REQUESTS));
         let history_requests = Arc::new(Semaphore::new(HISTORY_REQUESTS));
@@ -70,6 +85,7 @@ impl AdminView {
             lock_requests,
             history_requests,
             health,
+            moves,
             v3_fingerprint,
         }
     }
@@ -118,6 +134,7 @@ impl Clustered for AdminView {
     fn survey(&self) -> ClusterFuture<Cluster> {
         let node = self.node.clone();
         let health = Arc::clone(&self.health);
+        let listed_peers = self.moves.listed_peers();
         let v3_fingerprint = self.v3_fingerprint.clone();
         self.ask(&self.requests, async move {
             let (survey, replies) = tokio::join!(node.survey(), health.gather());
@@ -140,6 +157,7 @@ impl Clustered for AdminView {
                 id: status.id,
                 is_joint: status.is_joint,
                 warnings: status.warnings,
+                listed_peers,
             });
             let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
             cluster.findings = findings(&cluster, queried.as_ref(), now);

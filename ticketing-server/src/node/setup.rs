@@ -140,7 +140,7 @@ impl NodeSetup {
         &self,
         settings: &Settings,
         http: &HttpSettings,
-        warn: impl FnOnce(fmt::Arguments<'_>),
+        mut warn: impl FnMut(fmt::Arguments<'_>),
     ) -> Result<(), Failure> {
         if let Some(refusal) = &self.refusal {
             return Err(Failure::usage(refusal));
@@ -154,7 +154,10 @@ impl NodeSetup {
             )),
         }
         settings.check_node_files()?;
-        self.check_storage()
+        for warning in self.check_storage()? {
+            warn(format_args!("{warning}"));
+        }
+        Ok(())
     }
 
     /// Returns the bind addresses for clients, unless they need DNS.
@@ -170,8 +173,8 @@ impl NodeSetup {
         self.listen_peers.or_else(|| self.node.peer.parse().ok())
     }
 
-    /// Reads the Raft log and the snapshot as a start would.
-    pub(crate) fn check_storage(&self) -> Result<(), Failure> {
+    /// Reads the Raft log and the snapshot as a start would, and returns its warnings.
+    pub(crate) fn check_storage(&self) -> Result<Vec<String>, Failure> {
         Node::check(&self.config(None)).map_err(start_failure)
     }
 
