@@ -6,7 +6,7 @@ use std::time::Duration;
 use ticketing_host::server::LeaderHandle;
 use ticketing_host::server::history::History;
 use ticketing_proto::id::Token;
-use ticketing_proto::lock::{Format, Holds, Inheritance};
+use ticketing_proto::lock::{Holds, Inheritance};
 use ticketing_proto::server::Role;
 
 /// The operations of [`LeaderHandle`], so that a server on a simulated clock can take its place.
@@ -25,14 +25,6 @@ pub trait Frontend: Clone + Send + Sync + 'static {
 
     /// See [`LeaderHandle::inherit`].
     fn inherit(&self, holds: &Holds, age: impl Fn(Token) -> Duration) -> Inheritance;
-
-    /// See [`LeaderHandle::offer_extension`].
-    fn offer_extension(&self, is_offered: bool);
-
-    /// See [`LeaderHandle::allow_format`]. The default implementation keeps the server on its initial format.
-    fn allow_format(&self, format: Format) {
-        let _ = format;
-    }
 
     /// See [`LeaderHandle::lead`].
     fn lead(&self, with: Inheritance) -> Inheritance;
@@ -73,14 +65,6 @@ impl Frontend for LeaderHandle {
 
     fn lead(&self, with: Inheritance) -> Inheritance {
         Self::lead(self, with)
-    }
-
-    fn offer_extension(&self, is_offered: bool) {
-        Self::offer_extension(self, is_offered);
-    }
-
-    fn allow_format(&self, format: Format) {
-        Self::allow_format(self, format);
     }
 
     fn hand_over(&self, role: Role) {

@@ -5,7 +5,7 @@
 //! also uses only biased `select!`s and ordered maps, and has at most one task wait on each
 //! `tokio::sync::watch` channel.
 
-pub use crate::drive::{drive_frontend, enable_features};
+pub use crate::drive::drive_frontend;
 pub use crate::environment::{Blocking, Environment, Probe, Randomness};
 pub use crate::frontend::Frontend;
 pub use crate::log::{Durable, Journal, Watermark};

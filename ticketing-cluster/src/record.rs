@@ -5,43 +5,20 @@ use std::{fmt, io};
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use ticketing_proto::lock::Format;
 
-/// The feature level at which every cluster starts. All releases can read its log and snapshot formats.
+/// The feature level of an empty log. All releases can read its log and snapshot formats.
 pub(crate) const BASE_LEVEL: u16 = 1;
 
-/// The feature level that adds the extended protocol's commands and holds format (`XN-4`).
-pub(crate) const EXTENSION_LEVEL: u16 = 3;
+/// The feature level that a leader commits before it serves. It has the results and due times of jobs (`JB-14`).
+///
+/// This stays at 7 when [`MAX_LEVEL`] grows, so that a cluster can be rolled back until all its nodes are upgraded.
+pub(crate) const SERVING_LEVEL: u16 = 7;
 
-/// The feature level that adds finished request ids to the log and snapshots (`XA-4`).
-const FINISHED_IDS_LEVEL: u16 = 4;
-
-/// The feature level that adds holds with a limit above 1, and queries (`SH-10`).
-const SHARING_LEVEL: u16 = 5;
-
-/// The feature level that adds checkpoints (`CP-7`).
-pub(crate) const CHECKPOINTS_LEVEL: u16 = 6;
-
-/// The feature level that adds the results and due times of jobs (`JB-14`).
-pub(crate) const JOBS_LEVEL: u16 = 7;
-
-/// The highest feature level that this build supports. Level 2 adds [`Change::Level`] and snapshot version 2.
+/// The highest feature level that this build supports.
 ///
 /// A change to a stored format needs a new level, and must stay unused until the cluster reaches that level.
 /// Enums in this module are encoded by variant index, so add variants only at the end.
-pub(crate) const MAX_LEVEL: u16 = JOBS_LEVEL;
-
-/// Returns the newest format of lock commands and holds that may be written at a feature level.
-pub(crate) const fn lock_format(level: u16) -> Format {
-    match level {
-        ..EXTENSION_LEVEL => Format::Base,
-        EXTENSION_LEVEL => Format::Extended,
-        FINISHED_IDS_LEVEL => Format::FinishedIds,
-        SHARING_LEVEL => Format::Sharing,
-        CHECKPOINTS_LEVEL => Format::Checkpoints,
-        JOBS_LEVEL.. => Format::Jobs,
-    }
-}
+pub(crate) const MAX_LEVEL: u16 = 7;
 
 /// Returns the error for data written by a newer release.
 pub(crate) fn unsupported(what: &str, version: u16) -> io::Error {
@@ -114,7 +91,7 @@ pub enum Change {
         /// The encoded commands, concatenated.
         commands: Bytes,
     },
-    /// Raises the cluster's feature level. The leader proposes it once every member supports the level.
+    /// Raises the cluster's feature level. The leader proposes only a level that every member supports.
     Level {
         /// The new level. A value below the current level is ignored.
         level: u16,

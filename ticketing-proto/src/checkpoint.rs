@@ -114,11 +114,6 @@ impl Checkpoint {
         self.due > 0 || self.is_started || self.last_success() != self.time || self.failure.is_some()
     }
 
-    /// Returns the checkpoint without its job fields.
-    pub(crate) fn without_job_fields(self) -> Self {
-        Self { due: 0, is_started: false, earlier_success: None, failure: None, ..self }
-    }
-
     pub(crate) fn is_in_range(&self) -> bool {
         let failed_at = self.failure.as_ref().map_or(0, |failure| failure.time);
         [self.number, self.time, self.due, self.last_success(), failed_at].iter().all(|&it| it <= MAX_NUMBER)

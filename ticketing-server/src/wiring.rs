@@ -4,7 +4,7 @@ use std::io;
 use std::time::Duration;
 
 use ticketing_cluster::Node;
-use ticketing_cluster::inject::{Frontend, drive_frontend, enable_features};
+use ticketing_cluster::inject::{Frontend, drive_frontend};
 use ticketing_cluster::network::Stream;
 use tokio::runtime::Handle;
 use tokio::time::timeout;
@@ -40,8 +40,6 @@ pub trait LockServer: Clone + Send + Sync + 'static {
 /// Makes the node serve its peers' gateways and clients, and forward its own clients on the current runtime while it
 /// is a follower. Call this before the server accepts connections.
 pub fn attach(node: &Node, server: &impl LockServer) {
-    // The server may accept a connection before `run` is first polled.
-    enable_features(node, server.frontend());
     let node = node.handle();
     let for_gateways = server.clone();
     let for_clients = server.clone();

@@ -8,7 +8,7 @@ use ticketing_cluster::inject::Frontend;
 use ticketing_cluster::network::Stream;
 use ticketing_proto::id::Token;
 use ticketing_proto::key::KeyRef;
-use ticketing_proto::lock::{Change, Command, Format, Holds, Inheritance, Keys, Leader};
+use ticketing_proto::lock::{Change, Command, Holds, Inheritance, Keys, Leader};
 use ticketing_proto::server::{Hub, Role};
 use ticketing_server::internal::LockServer;
 
@@ -73,17 +73,6 @@ impl Frontend for Server {
             hub.set_role(now, Role::Active);
         });
         with
-    }
-
-    fn offer_extension(&self, is_offered: bool) {
-        self.0.call(|hub| {
-            hub.with(self.0.clock.now(), |leader| leader.enable_extension(is_offered));
-            hub.offer_extension(is_offered);
-        });
-    }
-
-    fn allow_format(&self, format: Format) {
-        self.0.call(|hub| hub.with(self.0.clock.now(), |leader| leader.allow_format(format)));
     }
 
     fn hand_over(&self, role: Role) {

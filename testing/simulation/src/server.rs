@@ -49,6 +49,7 @@ impl Shared {
         let mut locks = Leader::new(clock.now(), config.table());
         locks.pace_acquires(min_window);
         let mut hub = Hub::with_locks(clock.now(), config, locks).expect("no limit is 0");
+        hub.offer_extension(true);
         hub.set_address(address.into());
         hub.set_role(clock.now(), Role::NoLeader);
         let core = Mutex::new(Core { hub, tasks: BTreeMap::new() });

@@ -14,11 +14,9 @@ use self::args::{CheckpointsArgs, CheckpointsCommand, ClearArgs, ExportArgs, For
 use self::import::import;
 use super::confirm::{is_confirmed, operator};
 use super::endpoint::{AdminClient, encoded};
-use crate::exit::{Failure, NOT_ACQUIRED, STORAGE_FAILED, SYSTEM, UNSUPPORTED, say};
+use crate::exit::{Failure, NOT_ACQUIRED, STORAGE_FAILED, SYSTEM, say};
 use crate::json::json;
 
-const NO_RESULTS: &str = "the server records no failures or due times; they need feature level 7, so check \
-                          `ticketing cluster status`";
 const NOT_SAVED: &str = "the server cannot save checkpoints and is retrying, so these are the last saved values; check \
                          its disk and log";
 
@@ -72,9 +70,6 @@ fn print_table(entries: &[Entry], lines: fn(&[Entry]) -> Vec<String>) -> Result<
 
 /// Fails unless the listing shows that no job has a problem.
 fn check(page: &Page) -> Result<(), Failure> {
-    if !page.stores_results {
-        return Err(Failure::new(UNSUPPORTED, NO_RESULTS));
-    }
     if page.is_failing {
         return Err(Failure::new(STORAGE_FAILED, NOT_SAVED));
     }
@@ -111,9 +106,6 @@ fn forget(args: &ForgetArgs) -> Result<(), Failure> {
 fn clear(args: &ClearArgs) -> Result<(), Failure> {
     let endpoint = AdminClient::new(&args.endpoint)?;
     let found = search(&args.key, |key| fetch_key(&endpoint, key))?;
-    if !found.stores_results {
-        return Err(Failure::new(UNSUPPORTED, NO_RESULTS));
-    }
     let what = request(&args.key, &found, args.reason.clone());
     let Entry { key, number, .. } = endpoint.post("/api/checkpoints/clear", &what)?;
     output(format_args!("{}: cleared; the number is still {number}\n", EscapedKey(&key)))

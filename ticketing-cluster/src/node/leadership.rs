@@ -70,7 +70,6 @@ impl RoleTracker {
                 }
                 // A new leader waits for the first acknowledgement from a quorum.
                 _ = data.changed(), if is_elected => {}
-                () = state.features_changed() => {}
                 _ = ticks.tick() => {}
             }
             self.handshake.require_level(state.level());
@@ -163,7 +162,7 @@ impl RoleTracker {
     async fn begin_epoch(&self, context: &NodeContext, term: u64, change: Change) -> Option<Leadership> {
         let mut server = self.raft.server_metrics();
         let begin = async {
-            context.set_initial_level(term).await;
+            context.reach_serving_level(term).await.then_some(())?;
             context.commit_seeds(term).await.then_some(())?;
             self.proposals.lead(term, change).await
         };

@@ -15,7 +15,7 @@ use tokio::time::sleep;
 
 use super::context::NodeContext;
 use crate::peer::{Link, Request, Response, seed_page};
-use crate::record::{CHECKPOINTS_LEVEL, Change, JOBS_LEVEL, Member};
+use crate::record::Member;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
@@ -54,23 +54,12 @@ impl NodeContext {
         if self.state.has_epoch() {
             return Ok(());
         }
-        self.require_level(term, CHECKPOINTS_LEVEL).await?;
         self.commit_seed(term, None).await?;
         for (id, link) in self.links() {
             self.commit_seed(term, Some(&link)).await.map_err(|why| format!("node {id}: {why}"))?;
         }
         let checkpoints = self.state.inspect(|holds, _| holds.checkpoints().len());
         tracing::info!(checkpoints, "committed the new cluster's checkpoints");
-        Ok(())
-    }
-
-    /// Raises the feature level to what all members support, which must be at least `least`.
-    async fn require_level(&self, term: u64, least: u16) -> Result<(), &'static str> {
-        if self.state.level() < least {
-            let level = self.supported_level().await.filter(|&level| level >= least);
-            let level = level.ok_or("a member is unreachable or too old; start or upgrade all nodes")?;
-            self.proposals.commit(term, Change::Level { level }).await.ok_or(NO_COMMIT)?;
-        }
         Ok(())
     }
 
@@ -92,9 +81,6 @@ impl NodeContext {
                 return Ok(());
             };
             after = last.to_vec();
-            if page.has_job_fields() {
-                self.require_level(term, JOBS_LEVEL).await?;
-            }
             while let Some(batch) = self.state.batch_before_first_epoch(|stored| raises(stored, &page)) {
                 // A second copy of a batch that timed out would only wait behind the first, and delay the next.
                 if self.proposals.commit(term, batch).await.is_none() {

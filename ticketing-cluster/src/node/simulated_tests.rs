@@ -356,16 +356,12 @@ async fn an_idle_leader_survives_repeated_connection_resets() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_feature_level_rises_only_when_all_members_respond() {
+async fn a_new_cluster_that_has_lost_a_member_serves_at_level_7() {
     let cluster = Cluster::start(2 * MS, MS, SECOND).await;
     until("the bootstrap", 5 * SECOND, || !cluster.nodes[&1].status().members.is_empty()).await;
     cluster.network.isolate(peer(3));
     cluster.serves().await;
-    let all_at = |level| cluster.nodes.values().all(|node| node.status().feature_level == level);
-    assert!(all_at(1) && !cluster.leader().await.0.offers_extension());
-    cluster.network.heal();
-    until("level 7", 15 * SECOND, || all_at(7)).await;
-    assert!(cluster.nodes.values().all(Node::offers_extension));
+    assert_eq!(cluster.leader().await.0.status().feature_level, 7);
 }
 
 #[tokio::test(start_paused = true)]
@@ -384,17 +380,6 @@ async fn a_new_cluster_waits_for_the_member_that_has_its_checkpoints() {
     assert_eq!(cluster.leader().await.0.inspect(|holds, _| holds.checkpoints().len()), 1);
     cluster.serves().await;
     assert!(!cluster.nodes.values().any(is_waiting));
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_new_cluster_offers_the_extension_from_the_start() {
-    let cluster = Cluster::start(100 * MS, MS, SECOND).await;
-    until("readiness", 30 * SECOND, || {
-        assert!(cluster.nodes.values().all(Node::offers_extension));
-        cluster.nodes.values().all(|node| node.context.state.has_epoch())
-    })
-    .await;
-    assert_eq!(cluster.leader().await.0.status().feature_level, 7);
 }
 
 #[tokio::test(start_paused = true)]

@@ -24,7 +24,6 @@ use openraft::type_config::alias::{SnapshotMetaOf, SnapshotOf};
 use openraft::{RaftSnapshotBuilder, SnapshotMeta, StoredMembership};
 use ticketing_host::server::memory;
 use ticketing_proto::lock::{Checkpoints, Holds};
-use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use self::age_exchange::AgeExchange;
@@ -90,7 +89,6 @@ pub(crate) struct StateView {
     witness: Arc<Mutex<Witness>>,
     state: Arc<Mutex<State>>,
     progress: Arc<Mutex<Progress>>,
-    features_changed: Arc<Notify>,
     /// Held while entries are applied and during slow inspections, so that neither blocks a thread on
     /// `state`.
     apply_lock: Arc<tokio::sync::Mutex<()>>,
@@ -118,7 +116,6 @@ impl StateView {
             witness: Arc::new(Mutex::new(witness)),
             state: Arc::new(Mutex::new(state)),
             progress: Arc::new(Mutex::new(progress)),
-            features_changed: Arc::default(),
             apply_lock: Arc::default(),
             is_copying: Arc::default(),
         }
@@ -136,12 +133,6 @@ impl StateView {
     /// Returns whether the start of any leader epoch has been applied.
     pub(crate) fn has_epoch(&self) -> bool {
         self.progress().has_epoch
-    }
-
-    /// Resolves once [`level`](Self::level) or [`has_epoch`](Self::has_epoch) may have changed since this
-    /// call.
-    pub(crate) fn features_changed(&self) -> impl Future<Output = ()> {
-        self.features_changed.notified()
     }
 
     /// Validates a snapshot from a peer. An invalid one would stop the node if it reached Raft.
@@ -282,11 +273,8 @@ impl StateView {
         let mut progress = self.progress();
         progress.reserve.update(state.replica.holds(), record.content.len());
         drop(state);
-        if (progress.level, progress.has_epoch) != (level, has_epoch) {
-            progress.level = level;
-            progress.has_epoch = has_epoch;
-            self.features_changed.notify_waiters();
-        }
+        progress.level = level;
+        progress.has_epoch = has_epoch;
         progress.last_given = last_given;
         progress.applied = Some(record.place);
         progress.applied_at = Instant::now();
@@ -485,7 +473,6 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         let next_token = self.view.last_given().saturating_add(1);
         self.view.witness().missed(next_token..=progress.last_given);
         *self.view.progress() = progress;
-        self.view.features_changed.notify_waiters();
         self.view.notify_restored();
         Ok(())
     }

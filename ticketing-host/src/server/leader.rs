@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use ticketing_proto::id::Token;
-use ticketing_proto::lock::{Backend as _, Format, Holds, Inheritance, Leader};
+use ticketing_proto::lock::{Backend as _, Holds, Inheritance, Leader};
 use ticketing_proto::server::{Credential, Role};
 
 use super::history::History;
@@ -19,30 +19,11 @@ use super::stream::LocalStream;
 #[derive(Clone)]
 pub struct LeaderHandle {
     shared: Arc<Shared<Leader>>,
-    is_base_only: bool,
 }
 
 impl LeaderHandle {
-    pub(super) const fn new(shared: Arc<Shared<Leader>>, is_base_only: bool) -> Self {
-        Self { shared, is_base_only }
-    }
-
-    /// Enables the extended protocol, once every member of the cluster supports it (`XN-4`). It is off by default,
-    /// and disabling it closes extended connections.
-    ///
-    /// A server that [forces the base protocol](super::ServerConfig::is_base_only) still does not offer it.
-    pub fn offer_extension(&self, is_supported: bool) {
-        let now = self.shared.clock.now();
-        self.shared.call(|hub| {
-            hub.with(now, |leader| leader.enable_extension(is_supported));
-            hub.offer_extension(is_supported && !self.is_base_only);
-        });
-    }
-
-    /// Sets the newest log format that every member of the cluster supports. See [`Leader::allow_format`].
-    pub fn allow_format(&self, format: Format) {
-        let now = self.shared.clock.now();
-        self.shared.call(|hub| hub.with(now, |leader| leader.allow_format(format)));
+    pub(super) const fn new(shared: Arc<Shared<Leader>>) -> Self {
+        Self { shared }
     }
 
     /// Makes the server forward clients to the leader while it is a follower, if they select that (`XP`).

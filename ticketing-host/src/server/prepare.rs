@@ -110,6 +110,7 @@ impl ServerConfig {
         addresses: impl ToSocketAddrs,
     ) -> io::Result<Prepared<L>> {
         let listening = Listening::open(addresses, &self.listen, self.footprint)?;
+        hub.offer_extension(!self.is_base_only);
         hub.set_wires(self.wires.clone());
         hub.use_small_buffers(self.footprint.has_small_buffers);
         hub.limit_memory(self.footprint.memory);

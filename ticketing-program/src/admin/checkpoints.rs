@@ -49,7 +49,7 @@ pub struct Page {
     pub used: usize,
     /// The value of `--max-checkpoints`.
     pub limit: u32,
-    /// Whether the server stores results and due times. Otherwise no entry has a state.
+    /// Always true.
     pub stores_results: bool,
     /// Whether the server has newer changes that it has failed to save, and is retrying.
     pub is_failing: bool,
@@ -71,7 +71,7 @@ pub struct Forget {
 pub(super) fn list(server: &dyn ServerAdmin, search: &Search) -> Result<(Page, Vec<Receipt>)> {
     let after = search.after.as_ref().map(|after| KeyRef::new(after.as_bytes())).transpose();
     let after = after.map_err(|error| bad_request(&format!("after: {error}")))?;
-    let mut page = Page::default();
+    let mut page = Page { stores_results: true, ..Page::default() };
     let mut receipts = Vec::new();
     let mut found = Vec::new();
     visit_jobs(
@@ -83,7 +83,6 @@ pub(super) fn list(server: &dyn ServerAdmin, search: &Search) -> Result<(Page, V
             page.is_failing |= listing.is_failing;
             page.used = locks.checkpoints()?.len();
             page.limit = locks.max_checkpoints();
-            page.stores_results = locks.stores_results();
             Ok(listing.checkpoints)
         },
         |job| {
@@ -96,18 +95,16 @@ pub(super) fn list(server: &dyn ServerAdmin, search: &Search) -> Result<(Page, V
     let has_more = found.len() > search.limit;
     found.truncate(search.limit);
     page.next = found.last().filter(|_| has_more).map(|last| last.key.as_str().to_owned());
-    page.checkpoints = found.into_iter().map(|job| listed(job, page.stores_results)).collect();
+    page.checkpoints = found.into_iter().map(listed).collect();
     Ok((page, receipts))
 }
 
-fn listed(job: Job, stores_results: bool) -> Entry {
+fn listed(job: Job) -> Entry {
     let last_success = job.checkpoint.last_success();
     let mut entry = Entry::new((job.key.as_key_ref(), job.checkpoint));
-    if stores_results {
-        entry.last_success = Some(last_success);
-        entry.state = Some(job.state.as_str().to_owned());
-        entry.problem = job.problem.map(|problem| problem.as_str().to_owned());
-    }
+    entry.last_success = Some(last_success);
+    entry.state = Some(job.state.as_str().to_owned());
+    entry.problem = job.problem.map(|problem| problem.as_str().to_owned());
     entry
 }
 

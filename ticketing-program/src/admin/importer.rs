@@ -77,7 +77,6 @@ impl Importer {
                 interrupted(error, applied, given)
             })?;
             total.changed += imported.changed;
-            total.stores_results &= imported.stores_results;
             applied += page.len();
         }
         warn!(%peer, by, reason, given, changed = total.changed, "checkpoints imported by an operator");

@@ -65,9 +65,6 @@ pub struct ReservedView {
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum CheckpointError {
-    /// The backend does not support checkpoints, or not at the cluster's feature level (`CP-7`).
-    #[error("checkpoints are not available; in a cluster, upgrade every node to reach feature level 6")]
-    Unsupported,
     /// The server has nowhere to store checkpoints (`CP-3`).
     #[error("the server has no state directory for checkpoints; start it with --state-dir")]
     NoStateDir,
@@ -208,10 +205,6 @@ pub trait LockAdmin {
         after: Option<KeyRef<'_>>,
         at_most: usize,
     ) -> Result<Listing, CheckpointError>;
-
-    /// Returns whether checkpoints can have job fields (`JB-14`). An import otherwise omits them.
-    #[must_use]
-    fn stores_results(&self) -> bool;
 
     /// Returns the limit on checkpoints (`CP-5`).
     #[must_use]

@@ -11,7 +11,6 @@ use core::time::Duration;
 use self::backlog::Backlog;
 use self::postponed::Kind;
 use super::backend::{Backend, Features, ShutdownState, unavailable};
-use super::encoding::Format;
 use super::finished::Horizon;
 use super::history::{Ending, Notable};
 use super::journal::Journal;
@@ -105,17 +104,6 @@ impl Leader {
             unconfirmed_waits: VecDeque::new(),
             unconfirmed_breaks: VecDeque::new(),
         }
-    }
-
-    /// Enables or disables the extended protocol, which is off by default. Enable it only if every replica
-    /// can decode a [`Change`](super::Change) (`XN-4`).
-    pub const fn enable_extension(&mut self, is_enabled: bool) {
-        self.table.enable_extension(is_enabled);
-    }
-
-    /// Sets the newest format that every replica can decode. See [`Table::allow_format`].
-    pub const fn allow_format(&mut self, format: Format) {
-        self.table.allow_format(format);
     }
 
     /// Returns the table, to set its limits. Requests must go through the leader.
@@ -650,10 +638,6 @@ impl LockAdmin for Leader {
             Ok((listing, Receipt(0)))
         })?;
         Ok(Listing { receipt, ..listing })
-    }
-
-    fn stores_results(&self) -> bool {
-        self.features().jobs
     }
 
     fn clear_checkpoint(

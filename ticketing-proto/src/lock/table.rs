@@ -29,7 +29,6 @@ use super::TokenRange;
 use super::admission::{Gate, GateUsage};
 use super::backend::{Backend, Features, ShutdownState, unavailable};
 use super::column::Column;
-use super::encoding::Format;
 use super::finished::{Finished, Horizon};
 use super::history::{Ending, Notable};
 use super::journal::Journal;
@@ -120,9 +119,6 @@ pub struct Table<J = ()> {
     connections: Option<Column<Option<ConnectionId>>>,
     /// The open connections that have used [`acquire_once`](Backend::acquire_once).
     retrying: BTreeSet<ConnectionId>,
-    supports_extension: bool,
-    /// The newest format that the journal accepts.
-    format: Format,
     finished: Finished,
     shares: Shares,
     /// The end of the [`RESUME_PERIOD`], until it has been processed.
@@ -170,21 +166,6 @@ pub struct LockStatistics {
 }
 
 impl<J: Journal> Table<J> {
-    /// Enables or disables the extended protocol. Enable it only if every reader of the journal can decode a
-    /// [`Change`](super::Change).
-    pub const fn enable_extension(&mut self, is_enabled: bool) {
-        self.supports_extension = is_enabled;
-    }
-
-    /// Sets the newest format that every reader of the journal can decode. Features that need a newer one
-    /// stay off.
-    ///
-    /// The default with a journal is [`Format::Extended`], whose use
-    /// [`enable_extension`](Self::enable_extension) controls.
-    pub const fn allow_format(&mut self, format: Format) {
-        self.format = format;
-    }
-
     /// Makes new holds, waiters, watchers and checkpoints pass `memory` (`AD-4`).
     #[doc(hidden)]
     pub const fn limit_memory(&mut self, memory: MemoryGate) {
@@ -341,15 +322,9 @@ impl<J: Journal> Locks for Table<J> {
 
     #[cfg_attr(not(ticketing_small), inline(always))]
     fn execute(&mut self, now: Instant, caller: Caller<'_>, operation: &Operation<'_>) -> Option<Status> {
-        if !self.supports_extension {
-            return Some(unavailable(self, operation));
-        }
         let now = self.leases.advance_clock(now);
         match *operation {
-            Operation::Acquire(ref copy)
-                if copy.limit.is_exclusive()
-                    || self.features().sharing && copy.keys.as_slice().len() == 1 =>
-            {
+            Operation::Acquire(ref copy) if copy.limit.is_exclusive() || copy.keys.as_slice().len() == 1 => {
                 let status = match copy.is_shared() && self.is_metering() {
                     true => self.acquire_metered(now, caller, copy),
                     false => self.acquire_copy(now, caller, copy),
@@ -370,19 +345,15 @@ impl<J: Journal> Locks for Table<J> {
             Operation::Withdraw { request, acquire, token } => {
                 Some(self.withdraw(now, caller, request, acquire, token))
             }
-            Operation::Query { key, version, wait, connection_limit } if self.features().sharing => {
+            Operation::Query { key, version, wait, connection_limit } => {
                 self.query(now, caller, key, version, wait, connection_limit)
             }
             Operation::Stop { query } => Some(self.stop(caller.connection, query)),
-            Operation::Advance { request, token, number, time, key }
-                if self.features().checkpoints && number.max(time) <= MAX_NUMBER =>
-            {
+            Operation::Advance { request, token, number, time, key } if number.max(time) <= MAX_NUMBER => {
                 let report = Report::new(RunResult::Success, number, time, 0);
                 self.advance(now, caller, (request, token), &report, key, Detail::Checkpoint)
             }
-            Operation::Report { request, token, key, ref report }
-                if self.features().jobs && report.is_in_range() =>
-            {
+            Operation::Report { request, token, key, ref report } if report.is_in_range() => {
                 self.advance(now, caller, (request, token), report, key, Detail::Job)
             }
             _ => Some(unavailable(self, operation)),
@@ -411,13 +382,7 @@ impl<J: Journal> Locks for Table<J> {
 impl<J: Journal> Backend for Table<J> {
     #[inline]
     fn features(&self) -> Features {
-        let allows = |format| self.supports_extension && self.format >= format;
-        Features {
-            extension: self.supports_extension,
-            sharing: allows(Format::Sharing),
-            checkpoints: allows(Format::Checkpoints),
-            jobs: allows(Format::Jobs),
-        }
+        Features { extension: true, sharing: true, checkpoints: true, jobs: true }
     }
 
     fn acquire_once(&mut self, now: Instant, acquire: Acquire, key: KeyRef<'_>) -> Option<Outcome> {

@@ -7,7 +7,6 @@ use ticketing_proto::wire::Reason;
 use ticketing_proto::wire::auth::Secret;
 use ticketing_test_support::messages::*;
 
-use crate::server::deferred::Node;
 use crate::server::forwarding::output;
 use crate::server::rig::{self as base, Id, Rig, START, config, millis, secs};
 
@@ -79,14 +78,6 @@ fn the_offer_describes_the_server() {
     assert_eq!(offer(&mut hub), "C1", "standalone");
     hub.set_address("node:1".into());
     assert_eq!(offer(&mut hub), "CV", "a cluster node");
-}
-
-#[test]
-fn a_backend_without_the_extension_does_not_offer_it() {
-    let (mut node, mut challenge) = (Node::new(), Vec::new());
-    node.hub.offer_extension(true);
-    assert!(node.hub.accept(START, [0; 32]).unwrap().poll_transmit(&mut challenge));
-    assert!(challenge.starts_with(b"sha256 AAAA"));
 }
 
 #[test]

@@ -29,8 +29,7 @@ pub(crate) fn step_down(hub: &mut Hub<Leader>) {
 /// Starts a leader with one connection, whose request 1 holds `k` with token 1.
 fn start() -> (Rig<Leader>, Id) {
     let config = config("", Limits::default());
-    let mut leader = Leader::new(START, config.table());
-    leader.enable_extension(true);
+    let leader = Leader::new(START, config.table());
     let mut rig = Rig::with_locks(config, leader).extended();
     rig.change(|hub| hub.set_address("here:1".into()));
     rig.change(lead);

@@ -2,7 +2,7 @@
 
 use ticketing_proto::id::Position;
 use ticketing_proto::limits::Limits;
-use ticketing_proto::lock::{Format, Leader, MAX_FINISHED};
+use ticketing_proto::lock::{Leader, MAX_FINISHED};
 use ticketing_proto::server::Role;
 use ticketing_test_support::messages::*;
 
@@ -16,8 +16,6 @@ const WINDOW: u64 = 16;
 fn congested() -> (Rig<Leader>, Id) {
     let config = config("", Limits::default());
     let mut leader = Leader::new(START, config.table());
-    leader.enable_extension(true);
-    leader.allow_format(Format::LATEST);
     leader.pace_acquires(4);
     let mut rig = Rig::with_locks(config, leader).extended();
     rig.change(lead);

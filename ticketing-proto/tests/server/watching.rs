@@ -1,7 +1,7 @@
 //! Queries and watches (`WA`).
 
 use ticketing_proto::limits::Limits;
-use ticketing_proto::lock::{Backend, Format, Leader};
+use ticketing_proto::lock::{Backend, Leader};
 use ticketing_proto::server::{Credential, Credentials, Role};
 use ticketing_proto::sharing::Version;
 use ticketing_proto::wire::auth::Secret;
@@ -32,9 +32,7 @@ fn start(limits: Limits) -> (Rig, Id) {
 
 fn start_leader() -> (Rig<Leader>, Id) {
     let config = config("", Limits::default());
-    let mut leader = Leader::new(START, config.table());
-    leader.enable_extension(true);
-    leader.allow_format(Format::LATEST);
+    let leader = Leader::new(START, config.table());
     let mut rig = Rig::with_locks(config, leader).extended();
     rig.change(lead);
     let a = rig.login_sharing();

@@ -15,9 +15,8 @@ use ticketing_proto::key::KeyRef;
 use ticketing_proto::label::Label;
 use ticketing_proto::limits::{LeaseSecs, Limits};
 use ticketing_proto::lock::{
-    Acquire, Backend as _, Caller, Cancelled, Change, Checkpoints, Detail, Effect, Format, Grant, Holds,
-    Inheritance, Keys, Leader, LockAdmin as _, Locks as _, Operation, Outcome, Resumable, Status,
-    TableConfig, TokenRange,
+    Acquire, Backend as _, Caller, Cancelled, Change, Checkpoints, Detail, Effect, Grant, Holds, Inheritance,
+    Keys, Leader, LockAdmin as _, Locks as _, Operation, Outcome, Resumable, Status, TableConfig, TokenRange,
 };
 use ticketing_proto::sharing::{KeyState, Limit, Version};
 use ticketing_proto::time::Instant;
@@ -505,8 +504,6 @@ impl Run {
         if is_other_node {
             self.drain();
             self.leader = Leader::new(self.clock(), self.config);
-            self.leader.enable_extension(true);
-            self.leader.allow_format(Format::LATEST);
             self.leader.table_mut().limit_checkpoints(MAX_CHECKPOINTS);
             self.model.finished.clear();
         }

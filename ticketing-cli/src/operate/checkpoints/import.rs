@@ -45,16 +45,6 @@ fn send(endpoint: &AdminClient, mut what: Import, given: &Checkpoints) -> Result
     fetch_page(endpoint, "limit=1")?;
     what.checkpoints = given.iter().map(Entry::new).collect();
     let imported: Imported = endpoint.post_slow("/api/checkpoints/import", &what).map_err(explain_unknown)?;
-    let left_out = given
-        .iter()
-        .filter(|(_, checkpoint)| !imported.stores_results && checkpoint.has_job_fields())
-        .count();
-    if left_out > 0 {
-        say(format_args!(
-            "warning: the results and due times of {left_out} checkpoints were left out, so those jobs raise no \
-             alert until they run again; storing them needs feature level 7, so check `ticketing cluster status`"
-        ));
-    }
     Ok(imported.changed)
 }
 

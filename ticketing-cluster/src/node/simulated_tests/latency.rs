@@ -64,8 +64,6 @@ impl Frontend for Arc<Batcher> {
         with
     }
 
-    fn offer_extension(&self, _: bool) {}
-
     fn hand_over(&self, _: server::Role) {}
 
     fn follow(&self, _: server::Role) {

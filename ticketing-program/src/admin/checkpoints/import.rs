@@ -75,7 +75,7 @@ impl Import {
 pub struct Imported {
     /// The number of checkpoints that were created or raised.
     pub changed: usize,
-    /// Whether results and due times are stored. Otherwise they were left out (`JB-13`).
+    /// Always true.
     pub stores_results: bool,
 }
 
@@ -129,6 +129,6 @@ pub(in crate::admin) fn import(
     }
     call(server, |now, locks| {
         let (changed, receipt) = locks.import_checkpoints(now, &checkpoints)?;
-        Ok((Imported { changed, stores_results: locks.stores_results() }, receipt))
+        Ok((Imported { changed, stores_results: true }, receipt))
     })
 }

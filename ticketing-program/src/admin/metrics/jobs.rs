@@ -23,15 +23,13 @@ pub(in crate::admin) struct JobMetrics {
 }
 
 impl JobMetrics {
-    /// Reads all jobs, and blocks. Returns `None` if this server is not the leader or stores no results.
+    /// Reads all jobs, and blocks. Returns `None` if this server is not the leader or has no state directory.
     pub(in crate::admin) fn read(server: &dyn ServerAdmin) -> Option<Self> {
-        let mut stores_results = false;
         let mut metrics = Self::default();
         let visited = visit_jobs(
             server,
             None,
             |locks, after| {
-                stores_results = locks.stores_results();
                 let batch = locks.checkpoints()?.list(b"", after).take(BATCH);
                 Ok(batch.map(|(key, checkpoint)| (key.to_key(), checkpoint)).collect())
             },
@@ -40,7 +38,7 @@ impl JobMetrics {
                 ControlFlow::Continue(())
             },
         );
-        (visited.is_ok() && stores_results).then_some(metrics)
+        visited.is_ok().then_some(metrics)
     }
 
     fn add(&mut self, job: Job) {

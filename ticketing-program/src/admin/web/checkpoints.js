@@ -75,7 +75,7 @@ function showProblems(problems, error) {
 
 function warning(page) {
   if (page.is_failing) return "The server cannot save checkpoints. These are the last saved values. Check its disk and log.";
-  return page.stores_results ? null : "This cluster records no failures or due times until every node is upgraded.";
+  return null;
 }
 
 /** Renders a page and returns its summary. */

@@ -12,8 +12,8 @@ use crate::key::{Key, KeyRef};
 use crate::label::Label;
 use crate::lock::record::{KeyId, Record};
 use crate::lock::{
-    Backend as _, CheckpointError, Checkpoints, Durability, Grant, HoldCheck, HoldView, Journal, Listing,
-    LockAdmin, Receipt, ReservedView, WaiterView,
+    CheckpointError, Checkpoints, Durability, Grant, HoldCheck, HoldView, Journal, Listing, LockAdmin,
+    Receipt, ReservedView, WaiterView,
 };
 use crate::sharing::{Blocker, Holder, Limit};
 use crate::time::Instant;
@@ -202,10 +202,6 @@ impl<J: Journal> LockAdmin for Table<J> {
         at_most: usize,
     ) -> Result<Listing, CheckpointError> {
         self.listing(prefix, after, at_most)
-    }
-
-    fn stores_results(&self) -> bool {
-        self.features().jobs
     }
 
     fn clear_checkpoint(

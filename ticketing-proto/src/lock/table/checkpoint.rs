@@ -13,8 +13,8 @@ use crate::key::KeyRef;
 use crate::lock::record::Record;
 use crate::lock::results::{Pending, Reply};
 use crate::lock::{
-    Backend as _, Caller, Change, CheckpointError, Checkpoints, Completion, Detail, Journal, Listing,
-    OperationKind, Receipt, Status, Work,
+    Caller, Change, CheckpointError, Checkpoints, Completion, Detail, Journal, Listing, OperationKind,
+    Receipt, Status, Work,
 };
 use crate::time::Instant;
 
@@ -159,7 +159,6 @@ impl<J: Journal> Table<J> {
 
     pub(super) fn usable_checkpoints(&self) -> Result<&Checkpoints, CheckpointError> {
         match self.storage {
-            _ if !self.features().checkpoints => Err(CheckpointError::Unsupported),
             Storage::None => Err(CheckpointError::NoStateDir),
             Storage::Journal | Storage::Host(_) => Ok(&self.leases.holds.checkpoints),
         }
@@ -231,8 +230,6 @@ impl<J: Journal> Table<J> {
         let mut changed = 0;
         for (key, checkpoint) in from.iter() {
             if self.leases.holds.checkpoints.is_below(key, checkpoint.number) {
-                let checkpoint =
-                    if self.features().jobs { checkpoint } else { checkpoint.without_job_fields() };
                 self.set_checkpoint(key, Some(&imported(checkpoint)));
                 changed += 1;
             }

@@ -15,20 +15,19 @@ use crate::lock::leases::Leases;
 use crate::lock::results::Results;
 use crate::lock::waiting::Waiting;
 use crate::lock::watchers::Watchers;
-use crate::lock::{DEFAULT_MAX_CHECKPOINTS, DEFAULT_MAX_WATCHERS, Format, Journal, MemoryGate};
+use crate::lock::{DEFAULT_MAX_CHECKPOINTS, DEFAULT_MAX_WATCHERS, Journal, MemoryGate};
 use crate::time::Instant;
 
 impl Table {
-    /// Creates an empty table, with the [extended protocol](crate::lock::Locks::execute) enabled.
+    /// Creates an empty table.
     #[must_use]
     pub fn new(now: Instant, config: TableConfig) -> Self {
-        Self { supports_extension: true, format: Format::LATEST, ..Self::with_journal(now, config, ()) }
+        Self::with_journal(now, config, ())
     }
 }
 
 impl<J: Journal> Table<J> {
-    /// Creates an empty table that reports changes to `journal`. The extended protocol is off until it is
-    /// [enabled](Self::enable_extension).
+    /// Creates an empty table that reports changes to `journal`.
     #[must_use]
     pub fn with_journal(now: Instant, config: TableConfig, journal: J) -> Self {
         let TableConfig { limits, tokens, hash_seed } = config;
@@ -53,8 +52,6 @@ impl<J: Journal> Table<J> {
             statistics: LockStatistics::default(),
             connections: None,
             retrying: BTreeSet::new(),
-            supports_extension: false,
-            format: Format::Extended,
             finished: Finished::new(hash_seed),
             shares: Shares::default(),
             reserved_until: None,

@@ -71,7 +71,7 @@ impl<J: Journal> Table<J> {
             End::Broken => Ending::Broken,
             End::Released(_) | End::Revoked | End::Replaced => Ending::Released,
         };
-        if outcome == Ending::Broken && self.supports_extension {
+        if outcome == Ending::Broken {
             self.leases.mark_broken(hold);
         }
         self.push_hold_event(hold, outcome, ended);

@@ -7,7 +7,7 @@ use super::release::{End, Live};
 use crate::id::RequestId;
 use crate::lock::record::{KeyId, Owner};
 use crate::lock::request::{Kind, Request};
-use crate::lock::{Acquire, Backend as _, Format, Journal, Resumable, Status};
+use crate::lock::{Acquire, Backend as _, Journal, Resumable, Status};
 use crate::time::Instant;
 
 impl<J: Journal> Table<J> {
@@ -164,10 +164,9 @@ impl<J: Journal> Table<J> {
         self.replicate_finish(request, failure, is_shared)
     }
 
-    /// Replicates a finished id if it is shared and the format allows it. Returns `failure`, or `Unknown` if
+    /// Replicates a finished id if it is shared. Returns `failure`, or `Unknown` if
     /// there is no room, because a later leader could then grant another copy.
     fn replicate_finish(&mut self, request: RequestId, failure: Status, is_shared: bool) -> Status {
-        let is_required = is_shared && self.format >= Format::FinishedIds;
-        if is_required && !self.leases.finish(request) { Status::Unknown } else { failure }
+        if is_shared && !self.leases.finish(request) { Status::Unknown } else { failure }
     }
 }

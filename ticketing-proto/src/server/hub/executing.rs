@@ -135,11 +135,6 @@ impl<L: Backend> Serving<'_, L> {
                 self.reject(Reply::Error { id, reason: batch.restriction }, batch.delivery);
                 None
             }
-            // An empty node offers every feature before it knows the cluster's feature level (`SH-10`, `CP-7`).
-            _ if !self.supports(&request) => {
-                self.statistics.frames_in += 1;
-                return Err(CloseReason::NotActive);
-            }
             Request::Acquire(acquire) => self.admit_copy(acquire, Limit::EXCLUSIVE, batch),
             Request::AcquireLimited { acquire, limit } => self.admit_copy(acquire, limit, batch),
             Request::Release { token, key, .. } => Some(Operation::Release { token, key }),
@@ -192,16 +187,6 @@ impl<L: Backend> Serving<'_, L> {
         self.is_serving()
             && !(self.is_shutting_down
                 && matches!(request, Request::Acquire(_) | Request::AcquireLimited { .. }))
-    }
-
-    #[inline]
-    fn supports(&self, request: &Request<'_>) -> bool {
-        match request {
-            Request::AcquireLimited { .. } | Request::Query { .. } => self.locks.features().sharing,
-            Request::Advance { .. } => self.locks.features().checkpoints,
-            Request::Report { .. } => self.locks.features().jobs,
-            _ => true,
-        }
     }
 
     /// Counts an acquire as in flight and returns its operation, or rejects it because its stamp is stale.

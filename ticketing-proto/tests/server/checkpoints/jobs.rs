@@ -83,20 +83,6 @@ fn clearing_a_free_job_keeps_its_number_and_last_success() {
 }
 
 #[test]
-fn a_cluster_below_the_feature_level_logs_no_job_field() {
-    let (mut rig, a) = start_leader(Format::Checkpoints);
-    assert_eq!(rig.call(a, &report(2, 1, 1, "k", failure(5, 0))), "error id=0 reason=not_active");
-    rig.locks(|leader| leader.import_checkpoints(START, &troubled())).unwrap();
-    let entry = rig.locks(Leader::take_entry).unwrap();
-    let mut replica = Checkpoints::default();
-    replica.apply(&entry).unwrap();
-    assert_eq!((entry[0], numbers(&replica)), (Format::Checkpoints as u8, vec![("job", 4)]));
-    assert!(!rig.locks(|leader| leader.stores_results()));
-    let b = rig.connect();
-    assert!(rig.take(b).starts_with(b"sha256 Tkt-Ext_BV"));
-}
-
-#[test]
 fn format_6_has_a_fixed_encoding_and_is_used_only_for_job_fields() {
     let numbers = |numbers: &[u64]| Vec::from_iter(numbers.iter().flat_map(|it| it.to_be_bytes()));
     let head = [&b"\x06V\x03job"[..], &numbers(&[4, 1, 40]), &[0]].concat();

@@ -8,8 +8,8 @@ use ticketing_proto::id::{ConnectionId, Token};
 use ticketing_proto::key::{Key, KeyRef};
 use ticketing_proto::lock::history::Notable;
 use ticketing_proto::lock::{
-    Acquire, Answer, Backend, Caller, Change, Checkpoints, Completion, Detail, Features, Format, Grant,
-    Holds, Horizon, Inheritance, Keys, Leader, LockAdmin, LockStatistics, Locks, Notice, Operation, Outcome,
+    Acquire, Answer, Backend, Caller, Change, Checkpoints, Completion, Detail, Features, Grant, Holds,
+    Horizon, Inheritance, Keys, Leader, LockAdmin, LockStatistics, Locks, Notice, Operation, Outcome,
     Release, RequestKind, ShutdownState, Spill, Status, Table, TableConfig, Usage,
 };
 use ticketing_proto::server::Role;
@@ -234,10 +234,7 @@ impl ServerLocks {
             table.keep_checkpoints(stored.clone());
             Kind::Table(Box::new(table))
         } else {
-            let mut leader = Leader::new(now, config);
-            leader.enable_extension(true);
-            leader.allow_format(Format::LATEST);
-            Kind::Leader(Box::new(leader))
+            Kind::Leader(Box::new(Leader::new(now, config)))
         };
         Self { kind, for_sets: Vec::new(), copies: BTreeMap::new(), results: RefCell::default() }
     }

@@ -263,13 +263,13 @@ const CLUSTER: &[Mutant] = &[
             "(PLANTED || self.leases.is_revocable(hold))",
         )],
     ),
-    mutant(
+    in_core(
         "XA-4: finished request ids are not replicated",
         HTTP_SEEDS,
         &[edit(
-            "drive.rs",
-            "server.allow_format(node.lock_format());",
-            "if !PLANTED { server.allow_format(node.lock_format()); }",
+            "lock/table/retry.rs",
+            "is_shared && !self.leases.finish(request)",
+            "is_shared && !PLANTED && !self.leases.finish(request)",
         )],
     ),
     in_gateway(

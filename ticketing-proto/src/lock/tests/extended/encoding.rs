@@ -154,7 +154,6 @@ fn debug_output_omits_encoded_request_ids() {
     granted(table.acquire(secret.clone()));
     let now = table.now;
     let mut leader = Node { locks: Leader::new(now, config()), now };
-    leader.locks.enable_extension(true);
     leader.locks.lead(now, &mut Inheritance::new(now, &Holds::new(token(1), [1, 2]), |_| secs(0), [3, 4]));
     assert_eq!(leader.acquire(secret), None);
     assert!(!format!("{:?} {:?}", table.locks.left(now, None), leader.locks).contains("171, 171"));

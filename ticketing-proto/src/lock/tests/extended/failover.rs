@@ -26,8 +26,6 @@ impl Log {
 
     pub(super) fn elect(&self, now: Instant) -> Node<Leader> {
         let mut locks = Leader::new(now, config());
-        locks.enable_extension(true);
-        locks.allow_format(Format::LATEST);
         let age = |number: Token| now.saturating_since(self.applied[&number.value()]);
         locks.lead(now, &mut Inheritance::new(now, &self.holds, age, [3, 4]));
         Node { locks, now }
@@ -41,16 +39,6 @@ pub(super) fn cluster() -> (Log, Node<Leader>) {
     assert_eq!(node.acquire(copy(1, &["k"])), None);
     granted(log.commit(&mut node).pop());
     (log, node)
-}
-
-#[test]
-fn a_journal_sees_no_extended_command_unless_enabled() {
-    assert!(!Leader::new(Instant::ORIGIN, config()).features().extension);
-    assert!(!Table::with_journal(Instant::ORIGIN, config(), ()).features().extension);
-    let (_, mut node) = cluster();
-    node.locks.enable_extension(false);
-    assert_eq!([node.acquire(copy(2, &["free"])), node.renew(1, 1, 10, "k")], [Some(Status::Unavailable); 2]);
-    assert_eq!((node.locks.take_entry(), node.locks.usage().acquires.used), (None, 2));
 }
 
 #[test]

@@ -55,18 +55,15 @@ fn a_shared_grant_that_ends_before_its_commit_is_finished_for_later_leaders() {
 
 #[test]
 fn a_deposed_leader_gives_a_shared_copy_no_definite_failure() {
-    for format in [Format::Extended, Format::FinishedIds] {
-        let (_, mut node) = cluster();
-        node.locks.allow_format(format);
-        let busy = Resumable { is_over_limit: true, ..shared(3, &["k"]) };
-        assert_eq!([try_once(2), busy, shared(1, &["other"])].map(|copy| node.acquire(copy)), [None; 3]);
-        queued(node.acquire(Resumable { wait: secs(1), ..shared(4, &["k"]) }));
-        node.pass(secs(1));
-        assert_eq!(node.statuses(), []);
-        assert_eq!(node.locks.take_entry().unwrap().is_empty(), format == Format::Extended);
-        node.locks.step_down();
-        assert_eq!(node.statuses(), [Status::Unknown; 4]);
-    }
+    let (_, mut node) = cluster();
+    let busy = Resumable { is_over_limit: true, ..shared(3, &["k"]) };
+    assert_eq!([try_once(2), busy, shared(1, &["other"])].map(|copy| node.acquire(copy)), [None; 3]);
+    queued(node.acquire(Resumable { wait: secs(1), ..shared(4, &["k"]) }));
+    node.pass(secs(1));
+    assert_eq!(node.statuses(), []);
+    assert!(!node.locks.take_entry().unwrap().is_empty());
+    node.locks.step_down();
+    assert_eq!(node.statuses(), [Status::Unknown; 4]);
 }
 
 #[test]

@@ -66,7 +66,6 @@ fn a_scope_must_cover_every_key_of_the_hold_or_waiter() {
 #[test]
 fn a_mark_becomes_stale_exactly_when_an_id_finished_since_is_forgotten() {
     let mut node = standalone(config());
-    node.locks.allow_format(Format::Extended);
     node.cancel(1);
     let mark = node.locks.horizon().mark;
     for number in 1..=MAX_FINISHED as u64 {
