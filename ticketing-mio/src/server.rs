@@ -48,8 +48,8 @@ impl Server {
     /// A port other than 0 needs [`ServerConfig::with_record`] or [`ServerConfig::in_memory`].
     ///
     /// # Errors
-    /// Fails if no address is given, an address cannot be bound, a limit is 0, or the OS random source is
-    /// unavailable.
+    /// Fails if no address is given, an address cannot be bound, a limit is 0, a port other than 0 has neither
+    /// a record nor `in_memory`, or the OS random source is unavailable.
     pub fn bind(addresses: impl ToSocketAddrs, config: ServerConfig) -> io::Result<Self> {
         let connections = config.limits.connections;
         let Prepared { clock, hub, listening, history, addresses, recorder } =

@@ -138,9 +138,10 @@ fn of_members(cluster: &Cluster, queried: Option<&QueriedNode>) -> Vec<Finding> 
             .checked_sub(needed)
             .map_or_default(|spare| format!(" The cluster now tolerates {}.", tolerance(spare)));
         let (remedy, reason_to_replace) = match changed_address(member, queried) {
-            Some(change) => {
-                (format!("{change} If the node has moved, restore the old address."), "To move it")
-            }
+            Some(change) => (
+                format!("{change} If the node has moved, restore the old address. Otherwise restart it."),
+                "To move it, or if its disk is lost",
+            ),
             None => ("Restart the node.".to_owned(), "If its disk is lost"),
         };
         let replace = match there >= needed {

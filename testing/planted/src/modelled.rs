@@ -10,8 +10,8 @@ pub const MODELLED: &[Bug] = &[
         200,
         &[edit(
             "lock/table/retry.rs",
-            "let is_required = is_shared &&",
-            "let is_required = !(PLANTED && failure == Status::Finished) && is_shared &&",
+            "is_shared && !self.leases.finish(request)",
+            "is_shared && !(PLANTED && failure == Status::Finished) && !self.leases.finish(request)",
         )],
     ),
     bug(

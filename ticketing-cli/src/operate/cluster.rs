@@ -93,7 +93,8 @@ impl Session {
         // The outcome of an earlier attempt may have been unknown.
         if self.member(old).is_err() && self.member(new).is_ok_and(|member| member.is_voter) {
             return output(format_args!(
-                "nothing to change: node {new} is a voter, and node {old} is not a member\n"
+                "nothing to change: node {new} is a voter, and node {old} is not a member; delete node {old} from the \
+                 cluster file\n"
             ));
         }
         let there = &self.member(old)?.peer;

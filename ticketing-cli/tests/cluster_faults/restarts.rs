@@ -1,4 +1,4 @@
-//! Leases (`CL-7`) and the feature level (`XN-4`) across node restarts, and a node that is started twice.
+//! Leases (`CL-7`) and the offer of the extension (`XN-4`) across node restarts, and a node that is started twice.
 
 use std::process::Command;
 use std::thread::sleep;
@@ -32,7 +32,6 @@ fn a_lease_expires_while_nodes_restart_in_turn() {
 #[ignore = "three server processes: .ci/full faults"]
 fn a_node_restarted_alone_offers_the_extension_unless_disabled() {
     let mut cluster = Cluster::running("");
-    wait_until("the level is stored", || cluster.path("2/snapshot").exists());
     IDS.into_iter().for_each(|id| cluster.stop(id, Signal::SIGKILL));
     for (options, expected) in [(&[][..], true), (&["--base-protocol"], false)] {
         cluster.start_with(2, &current(), options);

@@ -44,7 +44,6 @@ fn renewed_jobs_survive_an_upgrade_and_a_rollback() {
         .map(|(program, key)| (key, Holder::start_with(&cluster, program, &format!("--lease 15 {key}"))));
     let jobs = ["shared", "shared"].map(|key| run_jobs(&cluster, "--wait 30", key));
 
-    // A rollback is possible only while one node keeps the feature level from rising.
     for program in [&current(), &released] {
         for &id in &IDS[1..] {
             switch(&mut cluster, id, program);

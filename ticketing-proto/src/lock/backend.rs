@@ -32,29 +32,11 @@ impl Debug for ShutdownState {
     }
 }
 
-/// The parts of the extended protocol that a backend supports. Each needs the ones before it.
-#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
-#[non_exhaustive]
-pub struct Features {
-    /// Resumable acquires, renewal, labels and key sets.
-    pub extension: bool,
-    /// Limits and queries (`SH-10`).
-    pub sharing: bool,
-    /// Checkpoints (`CP-7`).
-    pub checkpoints: bool,
-    /// The results and due times of jobs (`JB-14`).
-    pub jobs: bool,
-}
-
 /// The lock table of a [`Hub`](crate::server::Hub).
 ///
 /// No method has a default, so a wrapper that omits one does not compile.
 pub trait Backend: Locks {
     // Requests
-
-    /// Returns the features that the server may offer.
-    #[must_use]
-    fn features(&self) -> Features;
 
     /// Like [`acquire`](Locks::acquire), but treats a repeated `id` and key, on any connection, as a retry
     /// after a lost reply.

@@ -10,7 +10,7 @@ use core::time::Duration;
 
 use self::backlog::Backlog;
 use self::postponed::Kind;
-use super::backend::{Backend, Features, ShutdownState, unavailable};
+use super::backend::{Backend, ShutdownState, unavailable};
 use super::finished::Horizon;
 use super::history::{Ending, Notable};
 use super::journal::Journal;
@@ -449,11 +449,6 @@ impl Locks for Leader {
 }
 
 impl Backend for Leader {
-    #[inline]
-    fn features(&self) -> Features {
-        self.table.features()
-    }
-
     fn acquire_once(&mut self, now: Instant, acquire: Acquire, key: KeyRef<'_>) -> Option<Outcome> {
         if self.must_postpone() {
             self.postpone(now, acquire, &[key], Kind::Once);

@@ -27,7 +27,7 @@ use alloc::vec::Vec;
 
 use super::TokenRange;
 use super::admission::{Gate, GateUsage};
-use super::backend::{Backend, Features, ShutdownState, unavailable};
+use super::backend::{Backend, ShutdownState, unavailable};
 use super::column::Column;
 use super::finished::{Finished, Horizon};
 use super::history::{Ending, Notable};
@@ -380,11 +380,6 @@ impl<J: Journal> Locks for Table<J> {
 }
 
 impl<J: Journal> Backend for Table<J> {
-    #[inline]
-    fn features(&self) -> Features {
-        Features { extension: true, sharing: true, checkpoints: true, jobs: true }
-    }
-
     fn acquire_once(&mut self, now: Instant, acquire: Acquire, key: KeyRef<'_>) -> Option<Outcome> {
         self.acquire_base(now, Request { acquire, keys: &[key], kind: Kind::Once })
     }

@@ -141,16 +141,12 @@ impl<L: Backend> Hub<L> {
         self.next_id += 1;
         self.peers.open(id, origin == Origin::Socket);
         let place = self.wires.place(self.address.as_deref());
-        let is_offered = self.extension.is_offered && self.locks.features().extension;
+        let is_offered = self.extension.is_offered;
         let can_forward = self.extension.offers_forwarding
             && origin == Origin::Socket
             && matches!(self.role, Role::Moved { .. });
         let features = if can_forward { Features::FORWARDED } else { Features::EXTENDED };
-        let features =
-            if self.locks.features().sharing { features.union(Features::SHARING) } else { features };
-        let features =
-            if self.locks.features().checkpoints { features.union(Features::CHECKPOINTS) } else { features };
-        let features = if self.locks.features().jobs { features.union(Features::JOBS) } else { features };
+        let features = features.union(Features::SHARING).union(Features::CHECKPOINTS).union(Features::JOBS);
         let features = if is_restricted { features.union(Features::RESTRICTED) } else { features };
         let is_standalone = self.is_standalone && matches!(self.role, Role::Active | Role::NotActive);
         let features = if is_standalone { features.union(Features::STANDALONE) } else { features };

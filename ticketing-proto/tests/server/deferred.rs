@@ -8,9 +8,8 @@ use ticketing_proto::key::{Key, KeyRef};
 use ticketing_proto::limits::Limits;
 use ticketing_proto::lock::history::Notable;
 use ticketing_proto::lock::{
-    Acquire, Answer, Backend, Caller, Completion, Detail, Features, GateUsage, Grant, Horizon, Keys,
-    LockStatistics, Locks, Notice, Operation, Outcome, Release, RequestKind, ShutdownState, Spill, Status,
-    Usage,
+    Acquire, Answer, Backend, Caller, Completion, Detail, GateUsage, Grant, Horizon, Keys, LockStatistics,
+    Locks, Notice, Operation, Outcome, Release, RequestKind, ShutdownState, Spill, Status, Usage,
 };
 use ticketing_proto::server::{CloseReason, Connection, Hub, NotReady, Role, TimeoutReason};
 use ticketing_proto::time::Instant;
@@ -96,10 +95,6 @@ impl Locks for DeferredLocks {
 }
 
 impl Backend for DeferredLocks {
-    fn features(&self) -> Features {
-        Features::default()
-    }
-
     fn acquire_once(&mut self, now: Instant, acquire: Acquire, key: KeyRef<'_>) -> Option<Outcome> {
         self.acquire(now, acquire, key)
     }

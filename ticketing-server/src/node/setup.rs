@@ -16,8 +16,8 @@ use tracing::warn;
 use super::admin::{CLUSTER_REQUESTS, HISTORY_REQUESTS, LOCK_REQUESTS};
 use super::{reach, secrets};
 
-/// Descriptors for Raft log segments and snapshots.
-const STORAGE_DESCRIPTORS: usize = 32;
+/// Descriptors for Raft log segments and snapshots, and three for a replacement of the watermark.
+const STORAGE_DESCRIPTORS: usize = 35;
 /// Descriptors for unauthenticated peer connections, which the node limits to this number.
 const HANDSHAKE_DESCRIPTORS: usize = 32;
 /// Descriptors for the long-lived connections to and from one peer.

@@ -164,8 +164,10 @@ fn slow_disks_do_not_keep_a_busy_leader_on_a_bad_link() {
 /// Checks that a distant leader stays, and that no acquire waits for more than its own fsync and an earlier one.
 #[track_caller]
 fn assert_undelayed_on_slow_disks(nodes: u64, faults: Faults) {
-    let report = play(&on_slow_disks(loaded(nodes, faults, 20, ms(25_000))));
-    assert_eq!(report.term, 1);
+    // The followers may win once the faults have ended.
+    let calm_from = ms(28_000);
+    let report = play(&on_slow_disks(Plan { calm_from, ..loaded(nodes, faults, 20, ms(25_000)) }));
+    assert!(report.leaders[1..].iter().all(|&(at, _)| at > calm_from), "{:?}", report.leaders);
     let longest = latency(&report, 100);
     assert!(longest < Link::Distant.usual_latency() + 2 * SLOW_SYNC, "{longest:?}");
 }
@@ -185,6 +187,50 @@ fn candidates_that_cannot_reach_each_other_delay_no_commit_on_slow_disks() {
     let mut faults = Vec::from([2, 3, 4].map(|from| (BAD, late_replies(from))));
     faults.extend([(2, 3), (3, 2)].map(|(from, to)| (ms(8000), Fault::Cut { from, to, lasts: END })));
     assert_undelayed_on_slow_disks(5, faults);
+}
+
+#[test]
+fn x_needed() {
+    for variant in 0..3 {
+        let mut faults = Vec::from([2, 3, 4].map(|from| (BAD, late_replies(from))));
+        faults.extend([(2, 3), (3, 2)].map(|(from, to)| (ms(8000), Fault::Cut { from, to, lasts: END })));
+        faults.push((ms(8000), Fault::SlowDisk { node: 5, sync_time: ms(60_000)..=ms(60_000), lasts: END }));
+        match variant {
+            0 => faults.push((ms(20_000), Fault::Cut { from: 1, to: 3, lasts: END })),
+            1 => faults.push((
+                ms(20_000),
+                Fault::SlowDisk { node: 3, sync_time: ms(60_000)..=ms(60_000), lasts: END },
+            )),
+            _ => faults.push((ms(20_000), Fault::Crash { node: 3, has_power: true, lasts: END })),
+        }
+        let report = play(&on_slow_disks(Plan { calm_from: ms(48_000), ..loaded(5, faults, 5, END) }));
+        let l: Vec<_> = report.latencies.iter().map(|it| it.as_millis() / 100).collect();
+        println!("X needed {variant} {:?} fails {} {l:?}", report.leaders, report.failures.len());
+    }
+    for link in [Link::Lossy, Link::Distant] {
+        for nodes in [3, 5] {
+            for time in [300, 600] {
+                for slow in [vec![2], vec![2, 3]] {
+                    for seed in 0..2 {
+                        let mut faults = link.faults(nodes);
+                        for &node in &slow {
+                            faults.push((
+                                ms(6000),
+                                Fault::SlowDisk { node, sync_time: ms(time)..=ms(time), lasts: END },
+                            ));
+                        }
+                        let report = play(&Plan { seed, ..loaded(nodes, faults, 50, ms(32_000)) });
+                        println!(
+                            "X mixed {link:?} {nodes} {time} {slow:?} term {} {:?} max {:?}",
+                            report.term,
+                            report.leaders,
+                            latency(&report, 100)
+                        );
+                    }
+                }
+            }
+        }
+    }
 }
 
 #[test]

@@ -153,4 +153,4 @@ Exit codes:
       with --check: a job has a problem, or none has the prefix
   76  the change may or may not have been applied; repeat it
   77  wrong, missing or read-only admin token, or the certificate was rejected
-  78  the server has no state directory, or needs an upgrade";
+  78  the server has no state directory";

@@ -67,7 +67,7 @@ impl Node {
         let entry = self.entries.pop_front().unwrap();
         let mut rest = &entry[..];
         while !rest.is_empty() {
-            self.holds.apply(&Command::read(&mut rest).unwrap());
+            self.holds.apply_change(&Change::read(&mut rest).unwrap());
         }
         self.leader.handle_committed(NOW);
     }

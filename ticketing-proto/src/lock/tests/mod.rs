@@ -31,7 +31,7 @@ impl Journal for Replica {
     fn append(&mut self, write: impl FnOnce(&mut Vec<u8>)) {
         let mut entry = Vec::new();
         write(&mut entry);
-        self.0.apply(&Command::read(&mut &entry[..]).expect("the journal contains valid commands"));
+        self.0.apply_change(&Change::read(&mut &entry[..]).expect("the journal contains valid commands"));
     }
 }
 

@@ -13,7 +13,7 @@ use crate::wire::auth::Secret;
 
 impl<L: Backend> Hub<L> {
     /// Offers the [extended protocol](crate::wire::extended) to new text-protocol connections, or withdraws
-    /// the offer. It is off by default, and is only made while the lock table supports the extension.
+    /// the offer. It is off by default.
     ///
     /// Withdrawing the offer closes extended connections with `not_active`. Their holds are unaffected.
     pub fn offer_extension(&mut self, is_offered: bool) {

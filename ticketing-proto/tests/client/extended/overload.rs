@@ -229,7 +229,8 @@ fn a_gateway_sheds_a_backlog_only_behind_a_standing_queue() {
     let sent = rig.frames(a);
     let is_shed = |rig: &mut Rig, id| rig.broker.is_held_back(Event::AcquireEnded(id));
     let last = *acquires.last().unwrap();
-    for (copy, (pause, expected)) in sent.iter().zip([(400, false), (1000, false), (200, true)]) {
+    for (copy, (pause, expected)) in sent.iter().zip([(400, false), (1000, false), (200, false), (600, true)])
+    {
         rig.serve(a, millis(pause), |_| None);
         rig.answer(a, Reply::TimedOut { id: copy.id });
         assert_eq!(is_shed(&mut rig, last), expected);

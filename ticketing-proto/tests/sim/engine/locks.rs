@@ -8,9 +8,9 @@ use ticketing_proto::id::{ConnectionId, Token};
 use ticketing_proto::key::{Key, KeyRef};
 use ticketing_proto::lock::history::Notable;
 use ticketing_proto::lock::{
-    Acquire, Answer, Backend, Caller, Change, Checkpoints, Completion, Detail, Features, Grant, Holds,
-    Horizon, Inheritance, Keys, Leader, LockAdmin, LockStatistics, Locks, Notice, Operation, Outcome,
-    Release, RequestKind, ShutdownState, Spill, Status, Table, TableConfig, Usage,
+    Acquire, Answer, Backend, Caller, Change, Checkpoints, Completion, Detail, Grant, Holds, Horizon,
+    Inheritance, Keys, Leader, LockAdmin, LockStatistics, Locks, Notice, Operation, Outcome, Release,
+    RequestKind, ShutdownState, Spill, Status, Table, TableConfig, Usage,
 };
 use ticketing_proto::server::Role;
 use ticketing_proto::time::Instant;
@@ -153,10 +153,6 @@ impl Locks for ServerLocks {
 }
 
 impl Backend for ServerLocks {
-    fn features(&self) -> Features {
-        each!(self.features())
-    }
-
     fn acquire_once(&mut self, now: Instant, acquire: Acquire, key: KeyRef<'_>) -> Option<Outcome> {
         each!(mut self.acquire_once(now, acquire, key))
     }
