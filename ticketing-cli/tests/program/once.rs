@@ -145,7 +145,7 @@ fn five_hosts_that_start_an_hourly_job_up_to_10_minutes_late_run_it_once() {
             panic!("{outcomes:?}")
         };
         assert_eq!(value, start);
-        assert!(record.label.as_str().ends_with(&format!(":{}", process::id())), "{record:?}");
+        assert!(record.label.as_str().ends_with(&format!(" pid {}", process::id())), "{record:?}");
         for other in others {
             assert_matches!(&other, Ok(OnceOutcome::AlreadyDone { checkpoint, .. }) if *checkpoint == record);
         }

@@ -15,6 +15,7 @@ use ticketing_proto::client::{
 };
 use ticketing_proto::id::{Owner, RequestId, Token};
 use ticketing_proto::key::{InvalidKey, KeyRef};
+use ticketing_proto::label::Label;
 use ticketing_proto::sharing::{KeyState, Version};
 use ticketing_proto::time::Instant;
 use ticketing_proto::tls::ClientTls;
@@ -27,6 +28,7 @@ use super::driver::Driver;
 use super::environment::{Inherited, config_from_env};
 use super::handover::MovableDriver;
 use super::key_watch::KeyWatch;
+use super::label;
 use super::reload::SecretLoader;
 use super::shared::{Handle, Shared};
 use super::start::{start, start_extended};
@@ -54,11 +56,12 @@ use crate::runtime::Runtime;
 #[derive(Clone)]
 pub struct Client {
     handle: Arc<Handle>,
+    default_label: Label,
 }
 
 impl Client {
     pub(super) fn new(shared: Arc<Shared>) -> Self {
-        Self { handle: Arc::new(Handle::new(shared)) }
+        Self { handle: Arc::new(Handle::new(shared)), default_label: label::of_this_process() }
     }
 
     /// Acquires the lock on `key`.
@@ -107,7 +110,8 @@ impl Client {
         keys.sort_unstable();
         keys.dedup();
         let set = (keys.len() > 1).then(|| keys.iter().copied().map(Box::from).collect());
-        Acquiring::begin(&self.handle, set, |broker, now| broker.acquire_with(now, &keys, options))
+        let options = options.with_default_label(&self.default_label);
+        Acquiring::begin(&self.handle, set, |broker, now| broker.acquire_with(now, &keys, &options))
     }
 
     /// Starts renewing a lock without its ticket (`XR-1`). The call returns the new expiry.

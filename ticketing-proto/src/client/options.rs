@@ -1,5 +1,6 @@
 //! Options for acquires that use the extended protocol.
 
+use alloc::borrow::Cow;
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -53,6 +54,8 @@ pub struct LockOptions {
     base: AcquireOptions,
     /// The label, or the length of one that is too long.
     label: Result<Label, usize>,
+    /// Whether the caller has set a label, which may be empty.
+    has_label: bool,
     requires_label: bool,
     requires_extension: bool,
     is_auto_renewed: bool,
@@ -93,6 +96,7 @@ impl LockOptions {
         Self {
             base: AcquireOptions::new(min_work_budget),
             label: Ok(Label::EMPTY),
+            has_label: false,
             requires_label: false,
             requires_extension: false,
             is_auto_renewed: false,
@@ -130,14 +134,17 @@ impl LockOptions {
 
     /// Sets the holder label that operators see: up to 128 bytes (`XA-8`). Requires the extension unless the
     /// label is empty.
+    ///
+    /// The clients of the adapters give a lock that renews itself the default label `HOST pid N`.
     pub fn label(self, label: impl Into<String>) -> Self {
         let text = label.into();
-        Self { label: Label::new(&text).map_err(|_| text.len()), requires_label: !text.is_empty(), ..self }
+        let label = Label::new(&text).map_err(|_| text.len());
+        Self { label, has_label: true, requires_label: !text.is_empty(), ..self }
     }
 
     /// Sets a label that never fails the acquire. It is truncated to 128 bytes, and omitted on a base server.
     pub fn label_if_supported(self, label: impl Into<String>) -> Self {
-        Self { label: Ok(Label::truncated(&label.into())), requires_label: false, ..self }
+        Self { label: Ok(Label::truncated(&label.into())), has_label: true, requires_label: false, ..self }
     }
 
     /// Renews the hold after each third of its lease, until the ticket is released or lost (`XR-5`). Requires
@@ -259,11 +266,14 @@ impl LockOptions {
         self.is_auto_renewed
     }
 
-    /// Returns whether a label is set and not empty.
+    /// Returns these options with the label `default`, if they renew the lock and have no label.
     #[doc(hidden)]
     #[must_use]
-    pub fn has_label(&self) -> bool {
-        self.label != Ok(Label::EMPTY)
+    pub fn with_default_label(&self, default: &Label) -> Cow<'_, Self> {
+        match self.is_auto_renewed && !self.has_label {
+            true => Cow::Owned(Self { label: Ok(default.clone()), ..self.clone() }),
+            false => Cow::Borrowed(self),
+        }
     }
 
     /// Returns whether the options are valid for an exclusive lock.

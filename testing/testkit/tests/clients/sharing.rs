@@ -24,6 +24,7 @@ on_each_adapter! {
     a_semaphore_admits_its_limit_and_reuses_slots,
     readers_enter_together_and_do_not_overtake_a_writer,
     a_timeout_names_the_key_that_is_held,
+    a_renewing_holder_is_named_after_its_process_unless_it_has_a_label,
     a_timeout_reports_the_clients_own_ticket_and_a_reserved_key,
     a_watch_reports_holders_and_vacancies_but_not_renewals,
     a_watch_continues_across_a_restart,
@@ -67,6 +68,18 @@ async fn queued(client: &Client, key: &str, count: u32) {
 
 fn tokens(state: &KeyState) -> Vec<Token> {
     state.holders.iter().map(|holder| holder.token).collect()
+}
+
+async fn a_renewing_holder_is_named_after_its_process_unless_it_has_a_label(adapter: Adapter) {
+    let (_server, client) = server_and_client(adapter);
+    let label_of = async |key, options| {
+        let _ticket = hold(&client, key, options).await;
+        client.holders(key).await.unwrap().holders[0].label.clone()
+    };
+    let default = label_of("default", NOW.auto_renew()).await;
+    assert!(default.as_str().ends_with(&format!(" pid {}", std::process::id())), "{default:?}");
+    assert_eq!(label_of("empty", NOW.auto_renew().label("")).await.as_str(), "");
+    assert_eq!(label_of("fixed", NOW).await.as_str(), "");
 }
 
 async fn a_semaphore_admits_its_limit_and_reuses_slots(adapter: Adapter) {
