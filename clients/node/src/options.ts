@@ -1,4 +1,5 @@
 import { check, invalid } from "./errors.js";
+import { defaultLabel } from "./label.js";
 import { TIMER_MARGIN_MS } from "./reply.js";
 
 /** The longest finite `waitMs`. */
@@ -19,7 +20,7 @@ export interface LockOptions {
    * Default: a tenth of the lease, and at most 5 s. `acquire` and `tryAcquire` refuse it.
    */
   graceMs?: number;
-  /** Identifies the holder to operators and watchers, in up to 128 bytes. */
+  /** Identifies the holder to operators and watchers, in up to 128 bytes. Default: `HOST pid N`. */
   label?: string;
   /** Makes the key a semaphore with at most that many holders, up to 65,535. */
   limit?: number;
@@ -97,7 +98,8 @@ export function scopedTerms(key: string | readonly string[], options: LockOption
   }
   const keys: string[] = Array.isArray(key) ? [...key] : [key];
   const { waitMs = 0, leaseMs = 30_000, minWorkBudgetMs = 0, maxHoldMs = Infinity } = options;
-  const { label = "", limit = 1, shared = false, signal } = options;
+  const { limit = 1, shared = false, signal } = options;
+  const label = options.label ?? defaultLabel();
   checkRange("leaseMs", leaseMs, 1000, 250_000);
   const lease = Math.ceil(leaseMs / 1000);
   const { graceMs = Math.min(lease * 100, MAX_DEFAULT_GRACE_MS) } = options;

@@ -6,16 +6,28 @@ export const IS_NODE = !IS_BUN && process.versions.deno === undefined;
 /** Bun queues a process's requests beyond a limit. Long polls leave a quarter of it to renewals and others. */
 export const MAX_POLLS = IS_BUN ? 0.75 * (Number(process.env.BUN_CONFIG_MAX_HTTP_REQUESTS) || 256) : Infinity;
 
-type Permission = { name: "env"; variable: string } | { name: "read"; path: string };
+type Permission =
+  | { name: "env"; variable: string }
+  | { name: "read"; path: string }
+  | { name: "sys"; kind: "hostname" };
 
 interface DenoGlobal {
-  Deno?: { permissions: { querySync(permission: Permission): { state: string } } };
+  Deno?: {
+    permissions: { querySync(permission: Permission): { state: string } };
+    unrefTimer(timer: number): void;
+  };
 }
 
 /** Returns false if Deno would prompt for the access, or refuse it. */
 export function isPermitted(permission: Permission): boolean {
   const { Deno } = globalThis as DenoGlobal;
   return Deno === undefined || Deno.permissions.querySync(permission).state === "granted";
+}
+
+/** Lets the process exit before a timer fires. Deno's timers, and those of jsdom, are numbers. */
+export function unref(timer: ReturnType<typeof setTimeout> | number): void {
+  if (typeof timer === "number") (globalThis as DenoGlobal).Deno?.unrefTimer(timer);
+  else timer.unref();
 }
 
 /** Returns true if the runtime may use a proxy for `url`, which no option prevents in Bun. */

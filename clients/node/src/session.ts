@@ -103,6 +103,7 @@ export class Session {
     await settledWithin(Promise.allSettled(this.#tasks.values()), SETTLE_TIMEOUT_MS);
     while (this.#settling.last) await this.#settling.last.value.outcome;
     this.transport.close();
+    this.standby.close();
   }
 
   #countSettling(keys: readonly string[], change: number): void {

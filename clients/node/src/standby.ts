@@ -1,16 +1,20 @@
 // The main thread's side of the standby: a worker thread that renews tickets while the event loop is blocked.
 
 import { Worker } from "node:worker_threads";
-import { IS_BUN } from "./runtime.js";
+import { IS_BUN, unref } from "./runtime.js";
 import { createPage, type Hold, type Seat, seatsOf } from "./seat.js";
 import { type FromStandby, ROUTE_INTERVAL_MS, type ToStandby } from "./standby-messages.js";
 import { PROGRAM } from "./standby-program.js";
 import { now } from "./time.js";
+import { platform } from "./timer.js";
 import type { Transport } from "./transport.js";
 import { readDefaultCas } from "./trust.js";
 import type { Warnings } from "./warnings.js";
 
-/** The worker that all clients share. It never ends, because that can crash Bun, and it lets the process exit. */
+/** How long the thread outlives its last client, so that a client for each call stays cheap. */
+const LINGER_MS = 1000;
+
+/** The worker that all clients share. It lets the process exit. */
 class Thread {
   /** Where the warnings go for each route that the worker knows. */
   readonly recipients = new Map<number, Warnings>();
@@ -30,6 +34,9 @@ class Thread {
     try {
       this.#worker = new Worker(PROGRAM, {
         eval: true,
+        // Otherwise Node opens the program's own streams for the worker, which makes their pipes non-blocking.
+        stdout: true,
+        stderr: true,
         // The application's options and NODE_OPTIONS would run its preloaded modules again. Bun needs NO_PROXY.
         execArgv: [],
         env: IS_BUN ? process.env : {},
@@ -46,6 +53,11 @@ class Thread {
 
   get isRunning(): boolean {
     return this.#worker !== undefined;
+  }
+
+  end(): void {
+    void this.#worker?.terminate();
+    this.#worker = undefined;
   }
 
   post(message: ToStandby): void {
@@ -82,12 +94,28 @@ class Thread {
 
 let thread: Thread | undefined;
 let routes = 0;
+/** The number of open clients that have started the thread. */
+let users = 0;
+let lingering: ReturnType<typeof setTimeout> | undefined;
+
+/** Ends the thread unless a client uses it soon. A running worker keeps this copy of the module in memory. */
+function endThreadLater(): void {
+  // Ending a worker can crash Bun. A thread that has failed stays, so that its warning does not repeat.
+  if (IS_BUN || !thread?.isRunning) return;
+  const end = () => {
+    thread?.end();
+    thread = undefined;
+  };
+  lingering = platform.setTimeout.call(undefined, end, LINGER_MS);
+  unref(lingering);
+}
 
 /** One client's access to the standby. */
 export class Standby {
   readonly #number = ++routes;
   readonly #transport: Transport;
   readonly #needsDefaultCas: boolean;
+  #state: "new" | "started" | "closed" = "new";
   #postedAt = -Infinity;
   #shortestLease = Infinity;
 
@@ -99,8 +127,21 @@ export class Standby {
 
   /** Starts the thread, unless it has started. That takes time, which a ticket should not lose. */
   start(): void {
+    if (this.#state !== "new") return;
+    this.#state = "started";
+    users++;
+    platform.clearTimeout.call(undefined, lingering);
     thread ??= new Thread(this.#transport.warnings);
     if (this.#needsDefaultCas) thread.shareDefaultCas();
+  }
+
+  /** The client's tickets must have ended. */
+  close(): void {
+    const wasStarted = this.#state === "started";
+    this.#state = "closed";
+    if (!wasStarted) return;
+    users--;
+    if (users === 0) endThreadLater();
   }
 
   /** Returns the seat in which the standby now guards a ticket, or undefined if no thread runs. */

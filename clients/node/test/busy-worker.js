@@ -1,6 +1,7 @@
 // Runs work that blocks the event loop from its first statement. Usage: busy-worker.js SCENARIO CONFIG OPTIONS
-import { read, readFileSync, writeSync } from "node:fs";
+import { read, readdirSync, readFileSync, writeSync } from "node:fs";
 import { text } from "node:stream/consumers";
+import { setTimeout as sleep } from "node:timers/promises";
 import { Client } from "ticketing-client";
 
 const [scenario, ...rest] = process.argv.slice(2);
@@ -21,7 +22,33 @@ function blockUntilEndOfInput() {
   readFileSync(0);
 }
 
+/** Returns the flags of standard output and standard error. */
+const streamFlags = () =>
+  [1, 2].map((number) => /^flags:.*/m.exec(readFileSync(`/proc/self/fdinfo/${number}`, "utf8"))[0]).join();
+
+/** Returns the ids of this process's threads. */
+const threads = () => readdirSync("/proc/self/task");
+
+async function lockAndClose() {
+  const client = connect();
+  await client.withLock("k", (ticket) => blockWhile(() => isUnchanged(ticket)));
+  await client.close();
+}
+
 const scenarios = {
+  async streams() {
+    const before = streamFlags();
+    await lockAndClose();
+    if (streamFlags() !== before) print(`${before} became ${streamFlags()}`);
+  },
+  async afterClose() {
+    await lockAndClose();
+    const first = threads();
+    await lockAndClose();
+    if (first.some((id) => !threads().includes(id))) print("the next client did not get the same thread");
+    while (first.every((id) => threads().includes(id))) await sleep(50);
+    await lockAndClose();
+  },
   untilRenewed: () => connect().withLock("k", options, (ticket) => blockWhile(() => isUnchanged(ticket))),
   withBusyThreadPool: () =>
     connect().withLock("k", (ticket) => {

@@ -102,7 +102,7 @@ test("a confirmed record survives a lost reply, a cancellation and a failed rele
   const { client, expect, open } = await startJobs(t);
   const controller = new AbortController();
   const pending = client.once("k", 42, { signal: controller.signal }, () => "value");
-  assert.equal((await open()).label, `${hostname()}:${process.pid}`);
+  assert.equal((await open()).label, `${hostname()} pid ${process.pid}`);
   const lost = await expect("advance");
   controller.abort();
   lost.socket.destroy();

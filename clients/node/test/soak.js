@@ -93,7 +93,8 @@ console.log("idle");
 await once(process.stdin, "data");
 process.stdin.destroy();
 await client.close();
-await sleep(100);
+// The standby's thread ends a second after the client.
+await sleep(3000);
 
 const after = await usage();
 const summary = JSON.stringify({ ...tally, before, after });
@@ -101,8 +102,7 @@ assert.ok(
   tally.succeeded && tally.cancelled && tally.failed && tally.lost,
   `a result is missing: ${summary}`,
 );
-// The standby's thread lasts as long as the process.
-assert.ok(after.threads <= before.threads + 1 && after.sockets <= before.sockets, `leak: ${summary}`);
+assert.ok(after.threads <= before.threads && after.sockets <= before.sockets, `leak: ${summary}`);
 assert.ok(after.heap <= before.heap + HEAP_TOLERANCE, `memory leak: ${summary}`);
 assert.ok(!process.getActiveResourcesInfo().includes("Timeout"), "a timer is still running");
 console.log(summary);

@@ -1,9 +1,9 @@
-// Work that blocks the event loop. The client runs under the command in RUNTIME, and never closes or calls `exit`.
+// Work that blocks the event loop. The client runs under the command in RUNTIME, and never calls `exit`.
 import assert from "node:assert/strict";
 import { execFileSync, spawn } from "node:child_process";
 import { once } from "node:events";
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
-import { tmpdir } from "node:os";
+import { hostname, tmpdir } from "node:os";
 import { join } from "node:path";
 import { createInterface } from "node:readline";
 import { describe, test } from "node:test";
@@ -21,7 +21,8 @@ const DUE = 19;
 function run(t, scenario, config, options = {}, { parameters = flags, variables } = {}) {
   const env = { ...process.env, NO_PROXY: "*", no_proxy: "*", NODE_NO_WARNINGS: "1", ...variables };
   const all = [...parameters, worker, scenario, JSON.stringify(config), JSON.stringify(options)];
-  const child = spawn(runtime, all, { env, stdio: ["pipe", "pipe", "inherit"] });
+  const child = spawn(runtime, all, { env, stdio: "pipe" });
+  child.stderr.pipe(process.stderr);
   t.after(() => child.kill());
   const lines = [];
   const blocked = latch();
@@ -245,6 +246,29 @@ test("the standby leaves a slow renewal to an event loop that runs", async (t) =
   unblock();
   released(await expect("release"));
   assert.equal((await output).at(-1), "succeeded");
+});
+
+const NEEDS_PROC = { skip: process.platform !== "linux", timeout: 60_000 };
+
+test("the standby leaves the program's streams blocking", NEEDS_PROC, async (t) => {
+  const mock = await start(t);
+  serve(mock, HEALTHY);
+  assert.deepEqual(await run(t, "streams", { urls: mock.urls }).output, ["succeeded"]);
+});
+
+test("the standby ends after its last client, and starts again", NEEDS_PROC, async (t) => {
+  if (runtime === "bun") return t.skip("Bun keeps its worker");
+  const mock = await start(t);
+  serve(mock, HEALTHY);
+  assert.deepEqual(await run(t, "afterClose", { urls: mock.urls }).output, ["succeeded"]);
+});
+
+test("a holder is named after its process unless it has a label", async (t) => {
+  const mock = await start(t);
+  const seen = serve(mock, { ...HEALTHY, acquire: ({ grant }) => grant(7n) });
+  for (const options of [{}, { label: "" }]) await mock.client.withLock("k", options, () => {});
+  const labels = seen.filter(({ op }) => op === "acquire").map(({ body }) => body.label);
+  assert.deepEqual(labels, [`${hostname()} pid ${process.pid}`, undefined]);
 });
 
 test("a late result of the standby does not reach the next ticket in the seat", () => {
