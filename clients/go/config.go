@@ -18,15 +18,14 @@ import (
 
 const byteOrderMark = "\ufeff"
 
-// Config configures a [Client]. Printing, logging or encoding it as JSON hides the secret. The exception is a Config
-// in an unexported field, whose methods package fmt cannot call.
+// Config configures a [Client].
 type Config struct {
 	// URLs lists one standalone server, the nodes of one cluster, or a load balancer. Each IP address of a host
 	// name counts as a node. With several entries, a call that reaches a standalone server fails with [ErrInvalid].
 	// The default is http://127.0.0.1:5280, which is invalid if there is a sign of another server.
 	URLs []string
 	// Secret is the shared secret, or a secret from the server's credentials file.
-	Secret string
+	Secret Secret
 	// SecretFile names a file with the secret. The client reads it again when a server refuses the secret. A relative
 	// path starts at the working directory at the time of [New].
 	SecretFile string
@@ -50,7 +49,7 @@ func ConfigFromEnv() Config {
 	}
 	return Config{
 		URLs:       urls,
-		Secret:     os.Getenv("TICKETING_SECRET"),
+		Secret:     Secret(os.Getenv("TICKETING_SECRET")),
 		SecretFile: os.Getenv("TICKETING_SECRET_FILE"),
 		CAFile:     os.Getenv("TICKETING_TLS_CA"),
 	}
@@ -59,23 +58,24 @@ func ConfigFromEnv() Config {
 // splitList returns the entries of a list that is separated by commas or whitespace.
 func splitList(list string) []string { return strings.Fields(strings.ReplaceAll(list, ",", " ")) }
 
-// A redactedConfig has the fields of a [Config], without its secret or its methods.
-type redactedConfig Config
+// A Secret is hidden when it is printed, logged or encoded as JSON. The exception is a Secret within an unexported
+// field, whose methods package fmt cannot call.
+type Secret string
 
-func (c Config) redacted() redactedConfig {
-	if c.Secret != "" {
-		c.Secret = "[redacted]"
+func (s Secret) redacted() string {
+	if s == "" {
+		return ""
 	}
-	return redactedConfig(c)
+	return "[redacted]"
 }
 
-// Format prints the fields, with a placeholder for the secret.
-func (c Config) Format(state fmt.State, verb rune) {
-	_, _ = fmt.Fprintf(state, fmt.FormatString(state, verb), c.redacted())
+// Format prints a placeholder.
+func (s Secret) Format(state fmt.State, verb rune) {
+	_, _ = fmt.Fprintf(state, fmt.FormatString(state, verb), s.redacted())
 }
 
-// MarshalJSON encodes the fields, with a placeholder for the secret. Decoding still reads a secret.
-func (c Config) MarshalJSON() ([]byte, error) { return json.Marshal(c.redacted()) }
+// MarshalJSON encodes a placeholder. Decoding still reads a secret.
+func (s Secret) MarshalJSON() ([]byte, error) { return json.Marshal(s.redacted()) }
 
 func (c Config) baseURLs() ([]string, error) {
 	if len(c.URLs) == 0 {
@@ -143,7 +143,7 @@ func (c Config) describeDamage(bundle string) string {
 
 func (c Config) readSecret() (string, error) {
 	const maxLength = 4096
-	secret := c.Secret
+	secret := string(c.Secret)
 	if c.SecretFile != "" {
 		if secret != "" {
 			return "", invalid("set either a secret or a secret file, not both")

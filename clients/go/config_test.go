@@ -164,7 +164,7 @@ func TestInvisibleCharactersInASecretAreNamed(t *testing.T) {
 		if err := os.WriteFile(path, []byte(secret+"\r\n"), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		for _, config := range []Config{{Secret: secret}, {SecretFile: path}} {
+		for _, config := range []Config{{Secret: Secret(secret)}, {SecretFile: path}} {
 			if _, err := New(config); !errors.Is(err, ErrInvalid) || !strings.Contains(err.Error(), want) {
 				t.Errorf("%q: got %v", secret, err)
 			}

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"os"
 	"strconv"
 	"strings"
 	"time"
@@ -20,12 +19,12 @@ const (
 
 // OnceOptions configures [Client.Once] and [Client.OncePer].
 type OnceOptions struct {
-	// Options configures the lock, which must be exclusive. The default label is the host name and process id.
+	// Options configures the lock, which must be exclusive.
 	Options
 	// AtMostOnce records the number before the work starts, so that a failed run is not repeated.
 	AtMostOnce bool
 	// Zone is required for OncePer with a period of over an hour, and must be the same on every host. Use the
-	// scheduler's zone for a cron trigger, and [time.UTC] for an interval.
+	// scheduler's zone for a cron trigger, and [time.UTC] for an interval. [time.Local] is refused.
 	Zone *time.Location
 	// At is the scheduled time, for OncePer with a trigger that may be late enough to reach the next period.
 	// The default is the current time.
@@ -97,7 +96,7 @@ func (c *Client) Once(
 // Weeks start on Monday.
 //
 // If the checkpoint is more than a period and a minute ahead of the clock, the error matches [ErrClockAhead].
-// If the period is over an hour and options.Zone is nil, the error matches [ErrInvalid].
+// If options.Zone is [time.Local], or nil for a period of over an hour, the error matches [ErrInvalid].
 func (c *Client) OncePer(
 	ctx context.Context, key string, period time.Duration, options OnceOptions,
 	work func(context.Context, *Ticket) error,
@@ -109,6 +108,10 @@ func (c *Client) OncePer(
 		return OnceResult{}, invalid("a period of over an hour needs a time zone: pass OnceOptions.Zone, the same on " +
 			"every host. An existing job keeps its numbers only with the zone that its hosts have used. For a new " +
 			"job, use the scheduler's zone for a cron trigger, and UTC for an interval")
+	}
+	if isHostZone(options.Zone) {
+		return OnceResult{}, invalid("the host's own zone can differ between hosts, and is UTC without zone files, " +
+			`which would repeat or skip the job; name the zone, as in time.LoadLocation("Europe/Berlin")`)
 	}
 	s := schedule{period, options.Zone}
 	at := time.Now()
@@ -149,10 +152,6 @@ func (j *job) run(ctx context.Context, c *Client) (OnceResult, error) {
 		return OnceResult{}, invalid("a job needs an exclusive lock; remove the limit or shared")
 	case expectNext < 0 || expectNext > maxExpectNext || expectNext%time.Second != 0:
 		return OnceResult{}, invalid("ExpectNext must be a whole number of seconds up to 50 years, not %v", expectNext)
-	}
-	if j.options.Label == "" {
-		host, _ := os.Hostname()
-		j.options.Label = fmt.Sprintf("%.100s:%d", host, os.Getpid())
 	}
 	ticket, err := c.scope(ctx, []string{j.key}, j.options.Options, func(ctx context.Context, ticket *Ticket) (err error) {
 		j.result.Status, err = j.runLocked(ctx, ticket)

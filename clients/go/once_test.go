@@ -123,7 +123,7 @@ func TestFiveLateHostsRunAnHourlyJobOnce(t *testing.T) {
 				return m.client.OncePer(m.Context(), "k", time.Hour, OnceOptions{}, work)
 			})
 			acquire := m.expect("acquire")
-			m.equal(acquire.body["label"], fmt.Sprint(host, ":", os.Getpid()))
+			m.equal(acquire.body["label"], fmt.Sprint(host, " pid ", os.Getpid()))
 			acquire.grant(uint64(token+1), 0)
 			m.expectAdvance(0).checkpoint(stored, 1)
 			if want == Ran {

@@ -2,7 +2,10 @@ package ticketing
 
 import (
 	"cmp"
+	"fmt"
+	"os"
 	"strings"
+	"sync"
 	"time"
 	"unicode/utf8"
 )
@@ -27,7 +30,7 @@ type Options struct {
 	MinWorkBudget time.Duration
 	// MaxHold ends the ticket that long after it was returned, in case the work hangs. Zero sets no limit.
 	MaxHold time.Duration
-	// Label identifies the holder to operators and watchers, in up to 128 bytes.
+	// Label identifies the holder to operators and watchers, in up to 128 bytes. The default is "HOST pid N".
 	Label string
 	// Limit makes the key a semaphore with at most that many holders, up to 65,535. The default is 1.
 	Limit int
@@ -38,6 +41,13 @@ type Options struct {
 	// default is a tenth of the lease, up to 5 s. Acquire, TryAcquire and AcquireAll run no work, and refuse it.
 	Grace time.Duration
 }
+
+var defaultLabel = sync.OnceValue(func() string {
+	const maxHostLength = 100
+	host, _ := os.Hostname()
+	host = strings.ToValidUTF8(host[:min(len(host), maxHostLength)], "?")
+	return fmt.Sprintf("%s pid %d", cmp.Or(host, "unknown-host"), os.Getpid())
+})
 
 func checkKey(key string) error {
 	if key == "" || len(key) > 128 || !utf8.ValidString(key) || strings.ContainsAny(key, " \r\n") {
@@ -78,6 +88,7 @@ func (o *Options) normalize(keys []string) error {
 			return err
 		}
 	}
+	o.Label = cmp.Or(o.Label, defaultLabel())
 	o.Lease = roundUp(o.Lease)
 	switch o.Grace {
 	case 0:

@@ -1,11 +1,22 @@
 package ticketing
 
-import "time"
+import (
+	"strings"
+	"time"
+)
 
 const (
 	week        = 7 * 24 * time.Hour
 	firstMonday = 4 * 24 * 60 * 60 // 1970-01-05
 )
+
+// hostZone is the value that time.Local has unless the program assigns a zone of its choice to it.
+var hostZone = time.Local
+
+// isHostZone also recognizes "localtime", which is Debian's link to the host's zone.
+func isHostZone(zone *time.Location) bool {
+	return zone == hostZone && zone != time.UTC || strings.EqualFold(zone.String(), "localtime")
+}
 
 // A schedule numbers the periods of a job, as ON-5 and ON-6 of conformance/CHECKPOINTS.md specify.
 type schedule struct {

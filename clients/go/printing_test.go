@@ -37,10 +37,22 @@ func TestPrintedConfigShowsEverythingButTheSecret(t *testing.T) {
 	}
 }
 
+func TestStructThatEmbedsConfigKeepsItsOwnFields(t *testing.T) {
+	type settings struct {
+		Config
+		Database string
+	}
+	for _, form := range printedForms(settings{Config{Secret: "hunter2"}, "orders"}) {
+		if strings.Contains(form, "hunter2") || !strings.Contains(form, "orders") {
+			t.Error(form)
+		}
+	}
+}
+
 func TestConfigFromJSONHasItsSecret(t *testing.T) {
 	var config Config
 	if err := json.Unmarshal([]byte(`{"Secret": "hunter2"}`), &config); err != nil || config.Secret != "hunter2" {
-		t.Errorf("got %q, %v", config.Secret, err)
+		t.Errorf("got %q, %v", string(config.Secret), err)
 	}
 }
 

@@ -179,7 +179,7 @@ func TestDefaultServerThatDoesNotAskForTheSecretIsRefused(t *testing.T) {
 	clearSigns(t)
 	acquire := func(secret, header string) (cancelled bool, err error) {
 		url, cancels := serveAs(t, header, 200, grantResult)
-		logOf(t, Config{Secret: secret}, func(client *Client) {
+		logOf(t, Config{Secret: Secret(secret)}, func(client *Client) {
 			// The default port may belong to any program.
 			client.transport.nodes[0].endpoint.port = url[strings.LastIndex(url, ":")+1:]
 			_, err = client.Acquire(context.Background(), "k", Options{})

@@ -15,7 +15,7 @@ func TestOnlyAPeriodOfOverAnHourNeedsAZone(t *testing.T) {
 			m.contains(err, "needs a time zone: pass OnceOptions.Zone, the same on every host")
 		}
 		m.expectSilence()
-		for period, zone := range map[time.Duration]*time.Location{time.Second: nil, time.Hour: nil, week: time.Local} {
+		for period, zone := range map[time.Duration]*time.Location{time.Second: nil, time.Hour: nil, week: time.UTC} {
 			result := spawn(func() (OnceResult, error) {
 				return m.client.OncePer(m.Context(), "k", period, OnceOptions{Zone: zone}, m.forbidden)
 			})
@@ -23,6 +23,17 @@ func TestOnlyAPeriodOfOverAnHourNeedsAZone(t *testing.T) {
 			_, err := result()
 			m.is(err, nil)
 		}
+	})
+}
+
+func TestZoneOfThisHostIsRefused(t *testing.T) {
+	simulate(t, Config{}, func(m *mock) {
+		for _, zone := range []*time.Location{time.Local, time.Now().Location(), time.FixedZone("localtime", 0)} {
+			_, err := m.client.OncePer(m.Context(), "k", week, OnceOptions{Zone: zone}, m.forbidden)
+			m.is(err, ErrInvalid)
+			m.contains(err, "name the zone")
+		}
+		m.expectSilence()
 	})
 }
 

@@ -187,7 +187,7 @@ func main() {
 		switch c.Do {
 		case "open":
 			client, err = ticketing.New(ticketing.Config{
-				URLs: c.Addresses, Secret: c.Secret, SecretFile: c.SecretFile, CAFile: c.CAFile,
+				URLs: c.Addresses, Secret: ticketing.Secret(c.Secret), SecretFile: c.SecretFile, CAFile: c.CAFile,
 				Poll: millis(c.Poll),
 			})
 			if err != nil {
