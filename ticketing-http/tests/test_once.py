@@ -66,7 +66,7 @@ class Results(unittest.TestCase):
                     job = self.run_job(shim, language, 1, "failed", fail="hunter2")
                     self.assertEqual((job["number"], job["failure"]["count"]), (0, count))
                     self.assertEqual(job["failure"]["reason"], REASONS[language])
-                    self.assertRegex(job["failure"]["label"], rf":{shim.process.pid}$")
+                    self.assertRegex(job["failure"]["label"], rf" pid {shim.process.pid}$")
                 job = self.run_job(shim, language, 1, "ran")
                 self.assertEqual((job["number"], job["failure"]), (1, None))
 

@@ -7,12 +7,13 @@ import java.util.concurrent.locks.Condition;
 import java.util.concurrent.locks.Lock;
 
 /**
- * A reentrant {@link Lock} on a key. Each thread takes its own ticket. Unlike a local lock, it can be lost,
+ * A {@link Lock} on a key. Each thread takes its own ticket. Unlike a local lock, it can be lost,
  * and its methods throw a {@link TicketingException} if the service fails.
  *
- * <p>A client's exclusive objects for one key are the same lock, and so are its shared ones. The options of a
- * thread's outermost call apply. Each semaphore object takes its own slot. If a thread exits without
- * unlocking, its ticket is lost as {@link Loss#EXPIRED}, and the lock is free when the lease ends.
+ * <p>A client's exclusive objects for one key are the same reentrant lock, and so are its shared ones. The
+ * options of a thread's outermost call apply. Each semaphore object takes its own slot, and throws {@link
+ * IllegalStateException} if its holder locks it again. If a thread exits without unlocking, its ticket is
+ * lost as {@link Loss#EXPIRED}, and the lock is free when the lease ends.
  */
 public final class DistributedLock implements Lock {
     record Hold(Ticket ticket, Hold outer) { }
@@ -98,6 +99,10 @@ public final class DistributedLock implements Lock {
         boolean isHeld = outer != null && !outer.ticket().remaining().isZero();
         if (outer != null && outer.ticket().loss().isPresent()) {
             throw new TicketingException.Lost(outer.ticket().loss().get());
+        }
+        if (isHeld && options.limit > 1) {
+            throw new IllegalStateException("this thread already holds a slot of this semaphore, which is not "
+                    + "reentrant; for one slot per task, pass each task a ticket from Client.acquire");
         }
         Ticket ticket = isHeld ? outer.ticket() : acquire(millis, isInterruptible);
         if (ticket == null) {

@@ -21,7 +21,8 @@ public final class LockOptions {
     private Duration grace;
     int limit;
     boolean shared;
-    String label = "";
+    /** Null selects the default. */
+    String label;
 
     /** Creates the options for one attempt at an exclusive lock. */
     public LockOptions() { }
@@ -63,7 +64,7 @@ public final class LockOptions {
         return with(copy -> copy.grace = value);
     }
 
-    /** Identifies the holder to operators and watchers, in up to 128 bytes. */
+    /** Identifies the holder to operators and watchers, in up to 128 bytes. Default: {@code HOST pid N}. */
     public LockOptions label(String value) {
         check(isText(value), "the label must be at most 128 bytes of UTF-8");
         return with(copy -> copy.label = value);
@@ -131,6 +132,11 @@ public final class LockOptions {
         check(limit == 0 || !shared, "set either a limit or shared, not both");
         check(keys.size() == 1 || limit <= 1 && !shared,
                 "a set of keys cannot be shared or have a limit above 1");
+    }
+
+    /** Returns these options with the default label, unless they have a label. */
+    LockOptions labelled() {
+        return label == null ? with(copy -> copy.label = DefaultLabel.TEXT) : this;
     }
 
     /** Returns the part of an acquire that is the same in every attempt. */

@@ -23,7 +23,7 @@ public final class OnceOptions {
         this(new LockOptions());
     }
 
-    /** Uses the options of an exclusive lock. Without a label, the holder is labelled {@code host:pid}. */
+    /** Uses the options of an exclusive lock. */
     public OnceOptions(LockOptions lock) {
         this(lock, false, null, null, null, InstantSource.system());
         LockOptions.check(lock.limit <= 1 && !lock.shared,

@@ -61,6 +61,31 @@ class DistributedLockTest extends Fixture {
     }
 
     @Test
+    void semaphoreIsNotReentrant() throws Exception {
+        var done = caller.submit(() -> {
+            DistributedLock lock = client.lock("k", DEFAULTS.limit(2));
+            lock.lock();
+            assertTrue(assertThrows(IllegalStateException.class, lock::lock).getMessage().contains("ticket"));
+            assertThrows(IllegalStateException.class, lock::tryLock);
+            lock.unlock();
+        });
+        server.expect("acquire").grant("7", 30);
+        confirmRelease();
+        done.get();
+    }
+
+    @Test
+    void holderIsNamedAfterItsProcessUnlessItHasALabel() throws Exception {
+        var named = call(client.lock("named", DEFAULTS)::tryLock);
+        var request = server.expect("acquire");
+        assertTrue(request.field("label").endsWith(" pid " + ProcessHandle.current().pid()));
+        request.grant("7", 30);
+        assertTrue(named.get());
+        assertEquals("", DEFAULTS.label("").labelled().label);
+        assertEquals("?".repeat(100) + " pid 7", DefaultLabel.of("é".repeat(255), 7));
+    }
+
+    @Test
     void ticketThatWasReleasedDirectlyIsNotReentered() throws Exception {
         var done = caller.submit(() -> {
             DistributedLock lock = client.lock("k", DEFAULTS);

@@ -145,7 +145,7 @@ class OnceTest extends Fixture {
         var options = withClock(TEN.plusSeconds(3700)).at(TEN);
         var pending = call(() -> client.oncePer("k", ofHours(1), options, job));
         var request = server.expect("acquire");
-        assertTrue(request.field("label").matches(".+:" + ProcessHandle.current().pid()));
+        assertTrue(request.field("label").matches(".+ pid " + ProcessHandle.current().pid()));
         request.respond(409, "{'code': 'locked', 'definite': true, 'blocker': {'label': 'other'}}");
         var result = pending.get();
         assertEquals(List.of(RUNNING_ELSEWHERE, TEN.getEpochSecond(), "other"),
