@@ -91,6 +91,7 @@ class Shim:
 
     async def acquire(self, command: dict[str, Any]) -> None:
         terms = {name: command[given] / 1000 for given, name in TERMS.items() if given in command}
+        terms["auto_renew"] = False
         terms.update({name: command[given] for given, name in OPTIONS.items() if given in command})
         try:
             ticket = await self.client.acquire(command["keys" if "keys" in command else "key"], **terms)

@@ -208,7 +208,7 @@ class Schedulers(ServerTest):
 
             @app.task
             @client.once("migrate", 1, wait=PATIENCE)
-            def migrate(name):
+            def migrate(name=None):
                 return name
 
             with start_worker(app, perform_ping_check=False):
@@ -237,7 +237,7 @@ class Schedulers(ServerTest):
             locks = AsyncClient.from_env()
 
             @locks.once_per("report", 3600, wait=PATIENCE)
-            async def report(name):
+            async def report(name=None):
                 return name
 
             async def main():

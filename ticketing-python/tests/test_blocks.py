@@ -1,4 +1,4 @@
-"""A ticket renews while it is inside a `with` block or a decorated function."""
+"""A ticket renews from its grant, until it is released or its block can no longer end."""
 
 from __future__ import annotations
 
@@ -56,16 +56,22 @@ class Blocks(ServerTest):
         with ThreadPoolExecutor() as threads:
             list(threads.map(asyncio.run, map(main, ("new", "busy"))))
 
-    def test_renewal_starts_only_when_the_ticket_is_entered(self) -> None:
-        ticket = self.client(self.address).acquire("k", **{**TERMS, "lease": 5})
-        until(lambda: ticket.remaining() < 2.5)
-        self.assertFalse(self.other.holders("k").holders[0].renews)
-        with ticket:
-            self.outlast_lease(ticket)
+    def test_ticket_renews_outside_a_block(self) -> None:
+        async def acquire():
+            return await asynchronous.acquire("async", **SHORT)
 
-    def test_lease_is_fixed_outside_a_block_on_request_and_without_the_extension(self) -> None:
+        asynchronous = AsyncClient(self.address, secret_file=self.secret)
+        self.addCleanup(lambda: asyncio.run(asynchronous.close()))
+        new = self.client(self.address).acquire("new", **SHORT)
+        busy = warm_up(self.client(self.address)).acquire("busy", **SHORT)
+        tickets = (new, busy, asyncio.run(acquire()))
+        self.outlast_lease(*tickets)
+        for ticket in tickets:
+            ticket.drop()
+
+    def test_lease_is_fixed_on_request_and_without_the_extension(self) -> None:
         client = self.client(self.address)
-        bare = client.acquire("bare", **SHORT)
+        bare = client.acquire("bare", auto_renew=False, **SHORT)
         with self.assertLogs("ticketing_client"), contextlib.suppress(LockLost), contextlib.ExitStack() as stack:
             blocks = (
                 client.acquire("acquire", auto_renew=False, **SHORT),
@@ -128,14 +134,13 @@ class Blocks(ServerTest):
 
     def test_short_blocks_do_not_each_wake_the_io_thread(self) -> None:
         client = warm_up(self.client(self.address))
-        tickets = [client.acquire(f"k{number}", **TERMS) for number in range(10)]
         driver = client._engine.driver
         with mock.patch("ticketing_client._direct.TIMEOUT", PATIENCE), contextlib.ExitStack() as stack:
-            stack.enter_context(tickets.pop())
+            stack.enter_context(client.acquire("first", **TERMS))
             until(lambda: driver._is_parked and driver.is_idle)
             with mock.patch.object(driver, "wake") as wake:
-                for ticket in tickets:
-                    stack.enter_context(ticket)
+                for number in range(10):
+                    stack.enter_context(client.acquire(f"k{number}", **TERMS))
             wake.assert_not_called()
 
     def test_locks_survive_a_blocked_gevent_scheduler(self) -> None:

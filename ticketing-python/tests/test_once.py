@@ -80,7 +80,7 @@ class Blocking(OnceTest):
         result = self.jobs.once("k", 42, token, **WAIT)
         checkpoint = result.checkpoint
         self.assertEqual((result.status, result.number, checkpoint.number), (RAN, 42, 42))
-        self.assertEqual((checkpoint.token, checkpoint.label), (result.value, f"{socket.gethostname()}:{os.getpid()}"))
+        self.assertEqual((checkpoint.token, checkpoint.label), (result.value, f"{socket.gethostname()} pid {os.getpid()}"))
         self.assertTrue(before <= checkpoint.time <= time.time())
         self.assertEqual(json.loads(json.dumps(result.__json__()))["checkpoint"]["number"], 42)
         self.server.stop()
@@ -261,7 +261,7 @@ class Async(OnceTest):
             hourly = client.once_per("k", 3600, **WAIT)
 
             @hourly
-            async def job(extra):
+            async def job(extra=0):
                 self.assertIs((await client.once("k", 1, fail)).status, ELSEWHERE)
                 return hourly.ticket.token + extra
 

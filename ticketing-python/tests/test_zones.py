@@ -9,6 +9,7 @@ import zoneinfo
 from collections.abc import Iterator
 from contextlib import contextmanager
 from datetime import datetime, timedelta, timezone, tzinfo
+from importlib import resources
 from unittest import mock
 
 import pytz
@@ -55,6 +56,12 @@ def without_system_zones(has_package: bool) -> Iterator[None]:
 
 
 class Zones(OnceTest):
+    def test_zone_of_this_host_is_refused(self) -> None:
+        with resources.files("tzdata.zoneinfo").joinpath("UTC").open("rb") as file:
+            loaded = zoneinfo.ZoneInfo.from_file(file, key="localtime")
+        for zone in ("localtime", "LocalTime", loaded):
+            self.assertRaisesRegex(InvalidJob, "can differ between hosts", number, zone)
+
     def test_long_period_without_a_zone_is_refused_before_any_request(self) -> None:
         address = self.dead_address()
         async_client = AsyncClient(address)

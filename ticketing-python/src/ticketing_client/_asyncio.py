@@ -13,13 +13,24 @@ from datetime import datetime, tzinfo
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Callable, TypeVar, cast, overload
 
-from ._base import BaseClient, BaseTicket, acquiring, advancing, check_budget, claim, querying, refreshing, unwrap
+from ._base import (
+    BaseClient,
+    BaseTicket,
+    acquiring,
+    advancing,
+    check_budget,
+    claim,
+    querying,
+    refreshing,
+    refuse_eventlet,
+    unwrap,
+)
 from ._broker import Broker
 from ._client import Client, Ticket
 from ._direct import Direct
 from ._driver import Driver, Question
 from ._holds import Hold
-from ._internals import calling_frame
+from ._internals import calling_frame, calling_line
 from ._lazy import finish_async, outlast
 from ._lock import BaseLock, ExitMethod
 from ._once import NO_WORK, BaseOnce, Job, OnceOptions, OnceResult, PeriodOptions, Run
@@ -30,6 +41,7 @@ from ._results import AcquireError, Loss, Rejected, Released, TicketingError, Ti
 from ._runtime import now
 from ._scope import Scope, scoped_acquires
 from ._state import KeyState
+from ._statements import ExitLookup, WatchedExit
 from ._supervisor import Supervisor, loop_probe
 from ._terms import Duration, Keys, Terms, seconds, wrong_type
 from ._uwsgi import is_uwsgi_master
@@ -332,6 +344,7 @@ class AsyncClient(BaseClient):
         return await self._claim(Acquire(check(), now()), owner)
 
     async def _claim(self, acquire: Acquire, owner: object, scope: Scope | None = None) -> AsyncTicket:
+        refuse_eventlet()
         engine = self._engine
         if scope:
             acquire.is_abandoned = loop_probe()
@@ -389,9 +402,9 @@ class AsyncClient(BaseClient):
 
 
 class AsyncTicket(BaseTicket):
-    """A held lock.
+    """A held lock. It renews until it is released, unless it was acquired with `auto_renew=False`.
 
-    As a context manager, it renews the lock, releases it on exit, and raises `LockLost` if the hold had already ended.
+    As a context manager, it releases the lock on exit, and raises `LockLost` if the hold had already ended.
     A garbage-collected ticket stops renewing and expires, with an `UnreleasedTicketWarning`.
     """
 
@@ -481,10 +494,14 @@ class AsyncTicket(BaseTicket):
         else:
             self.drop()
 
-    async def __aenter__(self) -> AsyncTicket:
+    def _enter_task(self) -> None:
         owner = _current_owner()
         self._enter(owner)
         self._hold.is_abandoned = functools.partial(_is_stranded, owner, loop_probe())
+
+    async def __aenter__(self) -> AsyncTicket:
+        self._enter_task()
+        self._follow_statement(self._exit_lookup, calling_line())
         return self
 
     async def __aexit__(
@@ -496,6 +513,9 @@ class AsyncTicket(BaseTicket):
             except Rejected as refusal:
                 self._refused(refusal, error is not None)
 
+    if not TYPE_CHECKING:
+        __aexit__ = WatchedExit(__aexit__)
+
 
 class Acquiring(Coroutine[Any, Any, AsyncTicket]):
     """A pending acquire, for use with `await` or `async with`. If it is cancelled, any late grant is released."""
@@ -503,6 +523,7 @@ class Acquiring(Coroutine[Any, Any, AsyncTicket]):
     def __init__(self, acquiring: Coroutine[Any, Any, AsyncTicket]) -> None:
         self._acquiring = acquiring
         self._ticket: AsyncTicket | None = None
+        self._exit_lookup: ExitLookup | None = None  # see `WatchedExit`
 
     def __await__(self) -> Generator[Any, Any, AsyncTicket]:
         return self._acquiring.__await__()
@@ -517,14 +538,20 @@ class Acquiring(Coroutine[Any, Any, AsyncTicket]):
         self._acquiring.close()
 
     async def __aenter__(self) -> AsyncTicket:
+        line = calling_line()
         self._ticket = await self._acquiring
-        return await self._ticket.__aenter__()
+        self._ticket._enter_task()
+        self._ticket._follow_statement(self._exit_lookup, line)
+        return self._ticket
 
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
     ) -> None:
         if self._ticket:
-            await self._ticket.__aexit__(kind, error, traceback)
+            await AsyncTicket.__aexit__(self._ticket, kind, error, traceback)
+
+    if not TYPE_CHECKING:
+        __aexit__ = WatchedExit(__aexit__)
 
 
 class AsyncWatch(BaseWatch):
@@ -568,8 +595,10 @@ class AsyncLock(BaseLock[AsyncTicket]):
     async def __aenter__(self) -> AsyncTicket:
         lookup = self._begin()
         frame = calling_frame()
+        line = calling_line()
         ticket = await self._client._acquire(lambda: self._terms, _current_owner())
-        return self._add(await ticket.__aenter__(), lookup, frame)
+        ticket._enter_task()
+        return self._add(ticket, lookup, frame, line)
 
     if TYPE_CHECKING:
 
@@ -588,7 +617,7 @@ class AsyncLock(BaseLock[AsyncTicket]):
         traceback: TracebackType | None,
     ) -> None:
         if ticket:
-            await ticket.__aexit__(kind, error, traceback)
+            await AsyncTicket.__aexit__(ticket, kind, error, traceback)
 
     def __call__(self, function: F) -> F:
         """Returns a coroutine function that holds the lock during each call, and while the call's result completes."""
@@ -617,6 +646,7 @@ class AsyncOnce(BaseOnce[AsyncTicket]):
         """Returns a coroutine function that calls `function` if the job is due, and returns a `OnceResult`."""
         if not inspect.iscoroutinefunction(function):
             raise TypeError("function must be an `async def` without `yield`; use Client for regular functions")
+        self._admit(function)
 
         @functools.wraps(function)
         async def job(*args: P.args, **kwargs: P.kwargs) -> OnceResult[T]:

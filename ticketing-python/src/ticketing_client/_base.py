@@ -21,6 +21,7 @@ from ._default import UnconfirmedDefault
 from ._direct import Direct
 from ._driver import Driver, Question
 from ._holds import Hold
+from ._internals import LineId
 from ._jobs import watch_owner
 from ._requests import Acquire, AcquireOutcome, Advance, Query, QueryOutcome, ReleaseOutcome, Tell
 from ._results import (
@@ -35,8 +36,10 @@ from ._results import (
     TicketingError,
     UnreleasedTicketWarning,
     Unsupported,
+    WrongService,
 )
-from ._runtime import log, now
+from ._runtime import has_eventlet_threads, log, now
+from ._statements import ExitLookup
 from ._terms import MAX_ID, MAX_LEASE, Duration, check_key, check_timeout, check_token, whole_seconds, wrong_type
 from ._uwsgi import is_uwsgi_master
 
@@ -45,7 +48,6 @@ C = TypeVar("C", bound="BaseClient")
 H = TypeVar("H", bound="Handle")
 
 BRIEF_RELEASE = 0.5  # how long a scoped call waits for its release after a signal
-LATE_ENTRY = 0.5  # with less validity than this, a block's first renewal cannot be deferred
 
 
 class Handle:
@@ -63,10 +65,20 @@ class Handle:
         raise TypeError(f"cannot pickle {type(self).__name__}; {self._UNPICKLABLE}")
 
 
+def refuse_eventlet() -> None:
+    """Each acquire calls this too, because eventlet may patch the process after the client was created."""
+    if has_eventlet_threads():
+        raise WrongService(
+            "eventlet is not supported, because a blocking C call would stop the renewals and lose the lock; "
+            "use gevent or threads"
+        )
+
+
 class Engine:
     """A client's broker, I/O thread and connections in one process."""
 
     def __init__(self, config: Config) -> None:
+        refuse_eventlet()
         config.secret.is_reading = False  # the reading thread does not exist in a forked child
         self.broker = Broker(now(), config)
         self.driver = Driver(self.broker)
@@ -270,6 +282,7 @@ class BaseTicket(Handle):
     """A held lock."""
 
     _is_given_back = True  # so that `__del__` ignores a partly constructed ticket
+    _exit_lookup: ExitLookup | None = None  # see `WatchedExit`
     _UNPICKLABLE = "pass its key and token instead"
 
     def __init__(self, engine: Engine, hold: Hold, owner: object) -> None:
@@ -281,7 +294,7 @@ class BaseTicket(Handle):
         self._outlives_block = False
         self._was_revoked = False  # a release found no hold while the ticket would still have been valid
         self._is_given_back = False
-        if hold.terms.auto_renew and not hold.terms.is_scoped:
+        if hold.is_renewing and not hold.terms.is_scoped:
             watch_owner(hold)
 
     @property
@@ -343,16 +356,16 @@ class BaseTicket(Handle):
         hold = self._hold
         if hold.is_entered and not hold.is_released:
             raise RuntimeError(f"the ticket for {self.key!r} is already in a `with` block; tickets are not reentrant")
-        left = self.remaining()
-        if not left:
+        if not self.remaining():
             self.drop()
             raise hold.lost_error(self.loss)
         hold.owner = owner
         hold.is_entered = True
-        if hold.terms.auto_renew is None and hold.request_id:  # XR-5
-            hold.is_renewing = True
-            order = self._engine.driver.order if left < LATE_ENTRY else self._engine.direct.defer
-            order(lambda broker, _: broker.renewals.schedule(hold))
+
+    def _follow_statement(self, lookup: ExitLookup | None, entry: LineId | None) -> None:
+        """Stops the renewals if the `with` statement that enters on the line `entry` ends without a release."""
+        if has_ended := lookup and lookup.statement_end(entry):
+            self._hold.abandon_when(has_ended)
 
     def _outlive_block(self) -> None:
         """Keeps the lock after its `with` block, until `drop` is called."""
@@ -478,7 +491,7 @@ class BaseTicket(Handle):
     def _judge(self, outcome: Released, is_failing: bool) -> None:
         """Raises `LockLost` if the lock was lost during a block, or logs the loss if the block has raised."""
         loss = self._hold.loss
-        if outcome is Released.RELEASED and loss is Loss.EXPIRED and not self._hold.terms.auto_renew:
+        if outcome is Released.RELEASED and loss is Loss.EXPIRED and not self._hold.is_renewing:
             return  # the server confirmed that the hold outlasted the client's conservative estimate
         if (loss or self._was_revoked) and not is_failing:
             raise self._hold.lost_error(loss or Loss.NOT_HELD)

@@ -12,8 +12,19 @@ from datetime import datetime, tzinfo
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Callable, TypeVar, cast, overload
 
-from ._base import BaseClient, BaseTicket, acquiring, advancing, check_budget, claim, querying, refreshing, unwrap
-from ._internals import calling_frame, has_thread_ended
+from ._base import (
+    BaseClient,
+    BaseTicket,
+    acquiring,
+    advancing,
+    check_budget,
+    claim,
+    querying,
+    refreshing,
+    refuse_eventlet,
+    unwrap,
+)
+from ._internals import calling_frame, calling_line, has_thread_ended
 from ._lazy import check_eager, finish
 from ._lock import BaseLock, ExitMethod
 from ._once import NO_WORK, BaseOnce, Job, OnceOptions, OnceResult, PeriodOptions, Run
@@ -23,6 +34,7 @@ from ._results import AcquireError, Closed, Indeterminate, Loss, Rejected, Relea
 from ._runtime import Mailbox, active_gevent, now, thread_id
 from ._scope import Scope, Stop, scoped_acquires
 from ._state import KeyState
+from ._statements import WatchedExit
 from ._terms import Duration, Keys, Terms, seconds
 from ._watch import BaseWatch
 
@@ -101,8 +113,8 @@ class Client(BaseClient):
         failure, with the exception's type as its reason.
 
         With `expect_next`, a whole number of seconds, the job is overdue unless it succeeds again within that time.
-        The other options are `wait`, `lease`, `min_work_budget`, `max_hold`, `grace` and `label`, which defaults to
-        `host:pid`. Without `work`, this returns a decorator.
+        The other options are `wait`, `lease`, `min_work_budget`, `max_hold`, `grace` and `label`. Without `work`, this
+        returns a decorator for one function that needs no arguments.
 
         Raises:
             AcquireError: The work did not run, and nothing was recorded.
@@ -209,9 +221,9 @@ class Client(BaseClient):
             response_grace: How long to wait for the server's reply after `wait` expires, up to 10. This lets an
                 ordinary timeout raise `Timeout` instead of `Indeterminate`.
             unless_full: Raise `ClientCapacity` instead of waiting if `max_in_flight` is reached.
-            label: Up to 128 bytes that identify the holder to operators.
+            label: Up to 128 bytes that identify the holder to operators. A renewing ticket defaults to `HOST pid N`.
             auto_renew: Whether to renew the lease in the background until the ticket is released or lost. By default,
-                the ticket renews while it is inside a `with` block, if the server can renew.
+                the ticket renews if the server can renew. `True` raises `Unsupported` if it cannot.
             max_hold: The limit on the total hold time, including renewals.
             renewable: Raise `Unsupported` instead of acquiring a lock that `renew` could not extend.
             limit: The maximum number of holders of the key while this one holds it, 1 to 65,535. The default is 1,
@@ -286,6 +298,7 @@ class Client(BaseClient):
         return self._claim(Acquire(terms, now()))
 
     def _claim(self, acquire: Acquire, scope: Scope | None = None) -> Ticket:
+        refuse_eventlet()
         engine = self._engine
         try:
             hold = engine.direct.acquire(acquire)
@@ -348,9 +361,9 @@ class Client(BaseClient):
 
 
 class Ticket(BaseTicket):
-    """A held lock.
+    """A held lock. It renews until it is released, unless it was acquired with `auto_renew=False`.
 
-    As a context manager, it renews the lock, releases it on exit, and raises `LockLost` if the hold had already ended.
+    As a context manager, it releases the lock on exit, and raises `LockLost` if the hold had already ended.
     A garbage-collected ticket stops renewing and expires, with an `UnreleasedTicketWarning`.
     """
 
@@ -435,6 +448,7 @@ class Ticket(BaseTicket):
 
     def __enter__(self) -> Ticket:
         self._enter(_current_owner())
+        self._follow_statement(self._exit_lookup, calling_line())
         return self
 
     def __exit__(
@@ -445,6 +459,9 @@ class Ticket(BaseTicket):
                 self._judge(self.release(), error is not None)
             except Rejected as refusal:
                 self._refused(refusal, error is not None)
+
+    if not TYPE_CHECKING:
+        __exit__ = WatchedExit(__exit__)
 
 
 class Watch(BaseWatch):
@@ -478,7 +495,9 @@ class Lock(BaseLock[Ticket]):
 
     def __enter__(self) -> Ticket:
         lookup = self._begin()
-        return self._add(self._client._acquire(self._terms).__enter__(), lookup, calling_frame())
+        ticket = self._client._acquire(self._terms)
+        ticket._enter(_current_owner())
+        return self._add(ticket, lookup, calling_frame(), calling_line())
 
     if TYPE_CHECKING:
 
@@ -497,7 +516,7 @@ class Lock(BaseLock[Ticket]):
         traceback: TracebackType | None,
     ) -> None:
         if ticket:
-            ticket.__exit__(kind, error, traceback)
+            Ticket.__exit__(ticket, kind, error, traceback)
 
     def __call__(self, function: F) -> F:
         """Returns a function that holds the lock during each call of `function`, and while its result completes."""
@@ -526,6 +545,7 @@ class Once(BaseOnce[Ticket]):
     def __call__(self, function: Callable[P, T]) -> Callable[P, OnceResult[T]]:
         """Returns a function that calls `function` if the job is due, and returns a `OnceResult`."""
         check_eager("function", function)
+        self._admit(function)
 
         @functools.wraps(function)
         def job(*args: P.args, **kwargs: P.kwargs) -> OnceResult[T]:

@@ -218,7 +218,7 @@ class Direct:
             raise Indeterminate
         if not broker.is_idle:  # another acquire may be waiting for the in-flight slot
             self._driver.wake()
-        if hold.terms.auto_renew:
+        if hold.is_renewing:
             self.defer(lambda broker, _: broker.renewals.schedule(hold))
         return hold
 

@@ -50,7 +50,7 @@ class Hold:
         self.is_entered = False  # a `with` block is running
         self.owner: object = None  # the thread, greenlet or task that uses the ticket
         self.origin: tuple[Channel, int] | None = None  # the granting base connection and its session (CR-2)
-        self.is_renewing = bool(terms.auto_renew)
+        self.is_renewing = terms.auto_renew is not False and bool(request_id)  # XR-5
         self.renew_at = math.inf
         self.renewal_error: AcquireError | None = None  # the latest refusal since the last confirmed renewal
         self.check_at = -math.inf  # the pending expiry timer for `watchers`
@@ -59,6 +59,11 @@ class Hold:
     @property
     def is_over(self) -> bool:
         return (self.is_released or self.loss is not None) and not self.watchers
+
+    def abandon_when(self, has_ended: Callable[[], bool]) -> None:
+        """Adds a condition under which the renewals stop."""
+        earlier = self.is_abandoned
+        self.is_abandoned = (lambda: earlier() or has_ended()) if earlier else has_ended
 
     def remaining(self, now: float) -> float:
         """Returns the remaining validity. An observed expiry is final, even if a renewal is in flight (XR-4)."""

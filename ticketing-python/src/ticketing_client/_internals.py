@@ -20,6 +20,7 @@ from typing import Any, Callable
 
 # Identifies a frame without keeping it alive. A later call of the same function may get the same id.
 FrameId = tuple[int, CodeType]
+LineId = tuple[int, CodeType, int]
 
 _warned: set[str] = set()
 
@@ -35,7 +36,8 @@ def is_degraded() -> bool:
     return bool(_warned)
 
 
-# Stack frames. They find the caller's block for `lock.ticket` and for a direct call of the exit method.
+# Stack frames. They find the caller's block for `lock.ticket` and for a direct call of the exit method, and
+# tell a `with` statement from other callers.
 
 
 def _frame(depth: int) -> FrameType | None:
@@ -54,6 +56,12 @@ def calling_frame() -> FrameId | None:
     if frame is None or frame.f_globals is vars(contextlib):
         return None
     return id(frame), frame.f_code
+
+
+def calling_line() -> LineId | None:
+    """Identifies the line that called the caller."""
+    frame = _frame(2)
+    return (id(frame), frame.f_code, frame.f_lineno) if frame else None
 
 
 def stack() -> set[FrameId]:

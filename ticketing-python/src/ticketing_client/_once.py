@@ -4,15 +4,15 @@ from __future__ import annotations
 
 import asyncio
 import enum
+import inspect
 import os
-import socket
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
 from dataclasses import asdict, dataclass
 from datetime import datetime, tzinfo
-from typing import Any, Generic, TypedDict, TypeVar
+from typing import Any, Callable, Generic, TypedDict, TypeVar
 
 from ._base import BaseTicket, Handle
 from ._driver import Driver
@@ -138,15 +138,13 @@ class Job:
         self._max_hold = max_hold
 
     def acquires(self) -> Iterator[Acquire]:
-        # The default label is computed for each call, because a decorator outlives a fork.
-        label = self._label or f"{socket.gethostname()[: MAX_LABEL // 2]}:{os.getpid()}"
         terms = self._terms
         return scoped_acquires(
             self.key,
             terms.budget,
             self._wait,
             terms.lease,
-            label,
+            self._label,
             self._max_hold,
             None,
             False,
@@ -373,6 +371,18 @@ def _cause(ticket: BaseTicket, reply: QueryOutcome) -> TicketingError:
     return ticket._hold.work_error() or ticket._hold.lost_error(ticket.loss)
 
 
+def _required_argument(function: Callable[..., object]) -> str | None:
+    """Returns the name of an argument that each call must pass, other than `self` or `cls`."""
+    try:
+        parameters = list(inspect.signature(function).parameters.values())
+    except ValueError:  # a built-in function may have no signature
+        return None
+    if parameters and parameters[0].name in ("self", "cls"):
+        del parameters[0]
+    named = [each for each in parameters if each.kind not in (each.VAR_POSITIONAL, each.VAR_KEYWORD)]
+    return next((each.name for each in named if each.default is each.empty), None)
+
+
 class BaseOnce(Handle, Generic[K]):
     """The part of a job's decorator that the blocking and asyncio clients share."""
 
@@ -383,6 +393,26 @@ class BaseOnce(Handle, Generic[K]):
             raise TypeError("a decorator derives the period at each call; to pass at, also pass work")
         self._job = job
         self._ticket: ContextVar[K] = ContextVar("ticket")
+        self._decorated: str | None = None
+
+    def _admit(self, function: Callable[..., object]) -> None:
+        """Refuses a function whose calls may do different work, because one record would stand for all of them."""
+        qualified = getattr(function, "__qualname__", type(function).__qualname__)
+        name = f"{getattr(function, '__module__', None)}.{qualified}"
+        if argument := _required_argument(function):
+            raise self._refusal(f"{name} takes {argument!r}, so only its first call would run")
+        if self._decorated not in (None, name):
+            raise self._refusal(f"it decorates both {self._decorated} and {name}, so only one of them would run")
+        self._decorated = name
+
+    def _refusal(self, why: str) -> TypeError:
+        key = self._job.key
+        call = "once_per({}, period, work, ...)" if isinstance(self._job.numbering, Period) else "once({}, number, work)"
+        for_each = call.format(f"f{key + '/{name}'!r}")
+        return TypeError(
+            f"the decorator of job {key!r} records one run for everything that it wraps, but {why}. Pass the work "
+            f"instead: client.{for_each} runs once for each name, and client.{call.format(repr(key))} once in all"
+        )
 
     @property
     def ticket(self) -> K:

@@ -9,7 +9,7 @@ from typing import NamedTuple
 from ._frames import MAX_NUMBER
 from ._results import InvalidJob
 from ._terms import Duration, seconds, wrong_type
-from ._zones import instant_of, missing_zone, named_zone, offset
+from ._zones import check_not_local, instant_of, missing_zone, named_zone, offset
 
 MICROS = 1_000_000
 HOUR = 3600
@@ -32,6 +32,8 @@ class Period(NamedTuple):
         length = seconds("period", period)
         if not 1 <= length <= MAX_NUMBER or length % 1:
             raise InvalidJob(f"period is {length!r} s; it must be a whole number of seconds, and at least 1")
+        if zone is not None:
+            check_not_local(zone)
         if isinstance(zone, str):
             zone = named_zone(zone)
         elif not (zone is None or isinstance(zone, tzinfo)):

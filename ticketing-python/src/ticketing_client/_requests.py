@@ -132,7 +132,7 @@ class Acquire(Deadlined):
         wait = self.wait_left(now)
         self.wait_ends_at = now + wait
         payload = acquire_payload(
-            stamp, self.request_id, attempt, wait, terms.lease, terms.label, terms.keys, self.position
+            stamp, self.request_id, attempt, wait, terms.lease, terms.sent_label(), terms.keys, self.position
         )
         return acquire_request(terms.limit, payload)
 

@@ -147,7 +147,7 @@ class AcquireError(TicketingError):
 
 
 class WrongService(ConfigError, AcquireError):
-    """The `ConfigError` of a call whose server does not fit the configuration. No ticket was obtained."""
+    """The `ConfigError` of a call whose server or process does not fit the configuration. No ticket was obtained."""
 
 
 class Timeout(AcquireError, TimeoutError):

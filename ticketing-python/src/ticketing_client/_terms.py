@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import functools
 import math
+import os
+import socket
 from collections.abc import Collection
 from datetime import timedelta
 from typing import NamedTuple, SupportsFloat, Union
@@ -22,6 +25,7 @@ MAX_LEASE = 250  # FI-2
 MAX_RESPONSE_GRACE = 10  # CA-12
 MAX_DEFAULT_GRACE = 5
 MAX_HOLD = 2**32 - 1
+MAX_HOST = 100  # the bytes of the host name in the default label
 
 
 def wrong_type(name: str, expected: str, value: object) -> TypeError:
@@ -67,6 +71,12 @@ def _check_label(text: str) -> bytes:
     if len(label) > MAX_LABEL:
         raise InvalidLabel(f"{len(label)} bytes exceeds the maximum of {MAX_LABEL}")
     return label
+
+
+@functools.cache
+def _default_label(pid: int) -> bytes:
+    host = socket.gethostname().encode(errors="replace")[:MAX_HOST].decode(errors="ignore")
+    return f"{host} pid {pid}".encode()
 
 
 def _check_limit(limit: int | None, shared: bool, key_count: int) -> int:
@@ -136,8 +146,8 @@ class Terms(NamedTuple):
     budget: float
     response_grace: float
     unless_full: bool
-    label: bytes
-    auto_renew: bool | None  # `None` renews inside a `with` block, if the server can renew
+    label: bytes | None  # `None` selects the default, which a fork changes
+    auto_renew: bool | None  # `None` renews if the server can renew
     max_hold: float
     limit: int
     features: int  # the mask that a connection needs to carry this acquire
@@ -147,6 +157,11 @@ class Terms(NamedTuple):
     @property
     def key(self) -> bytes:
         return self.keys[0]
+
+    def sent_label(self) -> bytes:
+        if self.label is not None:
+            return self.label
+        return b"" if self.auto_renew is False else _default_label(os.getpid())
 
     @classmethod
     def check(
@@ -184,7 +199,7 @@ class Terms(NamedTuple):
             _exact("min_work_budget", min_work_budget, 0, MAX_LEASE),
             _exact("response_grace", response_grace, 0, MAX_RESPONSE_GRACE),
             unless_full,
-            b"" if label is None else _check_label(label),
+            None if label is None else _check_label(label),
             auto_renew,
             math.inf if max_hold is None else _exact("max_hold", max_hold, 1, MAX_HOLD),
             limit,

@@ -26,6 +26,16 @@ def named_zone(name: str) -> tzinfo:
         ) from None
 
 
+def check_not_local(zone: str | tzinfo) -> None:
+    """Refuses Debian's link to the host's own zone, by its name or as a zone of `zoneinfo` or pytz."""
+    name = zone if isinstance(zone, str) else getattr(zone, "key", None) or getattr(zone, "zone", None)
+    if isinstance(name, str) and name.lower() == "localtime":
+        raise InvalidJob(
+            f"the zone {name!r} can differ between hosts, which would repeat or skip the job; "
+            "use an IANA name such as 'Europe/Berlin'"
+        )
+
+
 def missing_zone(subject: str) -> InvalidJob:
     return InvalidJob(
         f"{subject} needs a time zone: pass zone, the same on every host. An existing job keeps its numbers only with "

@@ -1,0 +1,86 @@
+"""The default label, and the programs that the client refuses because their locks or jobs would go wrong."""
+
+from __future__ import annotations
+
+import os
+import socket
+import unittest
+from unittest import mock
+
+from support import TERMS, ServerTest
+
+from ticketing_client import AsyncClient, Client
+from ticketing_client._terms import _default_label
+
+
+class Labels(ServerTest):
+    def test_a_renewing_ticket_is_named_after_its_process_unless_it_has_a_label(self) -> None:
+        client = self.client(self.serve())
+        default = f"{socket.gethostname()} pid {os.getpid()}"
+        for options, label in (({}, default), ({"label": "x"}, "x"), ({"label": ""}, ""), ({"auto_renew": False}, "")):
+            with client.acquire("k", **TERMS, **options):
+                self.assertEqual(client.holders("k").holders[0].label, label)
+        self.assertEqual(client.with_lock("k", lambda *_: client.holders("k").holders[0].label), default)
+
+    def test_a_lock_from_before_a_fork_names_the_child(self) -> None:
+        program = """
+            lock = client.lock("k", **TERMS)
+            lock(lambda: None)()
+            if os.fork() == 0:
+                with lock:
+                    label = client.holders("k").holders[0].label
+                os._exit(0 if label.endswith(f" pid {os.getpid()}") else 1)
+            assert os.wait()[1] == 0
+        """
+        self.run_program(self.serve(), program)
+
+    def test_an_odd_host_name_gives_a_valid_label(self) -> None:
+        with mock.patch("socket.gethostname", return_value="\udcff" + "é" * 200):
+            self.assertEqual(_default_label.__wrapped__(7).decode(), "?" + "é" * 49 + " pid 7")
+
+
+class Decorators(unittest.TestCase):
+    def setUp(self) -> None:
+        self.client = Client("127.0.0.1:1")
+        self.addCleanup(self.client.close)
+
+    def test_a_function_that_needs_an_argument_is_refused(self) -> None:
+        async def remind(self, *, customer) -> None: ...
+
+        with self.assertRaisesRegex(TypeError, "takes 'customer'.*f'k/{name}'.*once\\('k', number, work\\)"):
+            self.client.once("k", 1)(lambda customer: None)
+        with self.assertRaisesRegex(TypeError, "takes 'customer'.*once_per"):
+            AsyncClient("127.0.0.1:1").once_per("k", 60)(remind)
+        for function in (lambda self: None, lambda cls, page=1: None, lambda *args, **kwargs: None):
+            self.assertIs(self.client.once("k", 1)(function).__wrapped__, function)
+
+    def test_a_second_function_is_refused(self) -> None:
+        def define():
+            def sales() -> None: ...
+
+            return sales
+
+        def stock() -> None: ...
+
+        daily = self.client.once_per("k", 60)
+        daily(define())
+        daily(define())
+        with self.assertRaisesRegex(TypeError, "both .*sales and .*stock"):
+            daily(stock)
+
+
+class Eventlet(ServerTest):
+    def test_eventlet_is_refused_whenever_it_patches_the_process(self) -> None:
+        program = """
+            import eventlet
+            eventlet.monkey_patch()
+            for call in (Client.from_env, lambda: client.acquire("k", **TERMS), lambda: client.with_lock("k", print)):
+                try:
+                    call()
+                except ConfigError as error:
+                    assert "gevent or threads" in str(error), error
+                else:
+                    raise AssertionError(call)
+            os._exit(0)
+        """
+        self.run_program(self.serve(), program)
