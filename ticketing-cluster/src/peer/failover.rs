@@ -8,13 +8,13 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use futures_util::StreamExt as _;
-use futures_util::future::ready;
+use futures_util::future::{join, join_all, ready};
 use futures_util::stream::FuturesUnordered;
 use openraft::Raft;
 use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::raft::TransferLeaderRequest;
 use tokio::sync::Notify;
-use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 
 use super::link::{CONNECT_ROUND_TRIPS, Link, PeerConnector};
 use super::message::{Request, Response};
@@ -102,18 +102,24 @@ impl Failover {
     }
 
     /// Answers a `candidate` whose log ends at `last`. Returns whether this node has lost `leader` too, and would vote
-    /// for the candidate.
+    /// for the candidate. Without `last`, the question is a [reminder](Self::remind_voters).
     pub(super) fn confirm_loss(&self, candidate: u64, leader: u64, last: Option<Place>) -> bool {
         let members = Arc::clone(&self.raft.server_metrics().borrow_watched().membership_config);
         let needs = members.voter_ids().count() / 2;
         let is_supported = self.suspicion().support(Instant::now(), candidate, leader, needs);
+        if is_supported && last.is_none() {
+            self.suspicion().await_campaign();
+        }
         (is_supported || !self.callers.contains(leader)) && last >= self.last_entry()
     }
 
     /// Waits until entries from `leader` may be appended.
     pub(super) async fn admit_entries(&self, leader: u64) {
-        let Some(until) = self.suspicion().held_until(Instant::now(), leader) else { return };
-        sleep_until(until).await;
+        let mut hold = self.suspicion().held_until(Instant::now(), leader);
+        while let Some(until) = hold {
+            sleep_until(until).await;
+            hold = self.suspicion().campaign_until(Instant::now(), leader);
+        }
     }
 
     /// Starts an election if `leader` is the current leader and a quorum has lost it.
@@ -160,8 +166,26 @@ impl Failover {
             }
             if is_confirmed && is_leader_lost() {
                 self.report_election(leader);
-                return self.campaign(seen.vote).await;
+                join(self.remind_voters(&others, leader), self.campaign(seen.vote)).await;
+                return;
             }
+        }
+    }
+
+    /// Keeps a suspect's entries held back while this node syncs its vote, which may wait for another fsync. The voters
+    /// would otherwise accept entries before the request for their votes, and then refuse this shorter log.
+    async fn remind_voters(&self, voters: &[Arc<Link>], leader: u64) {
+        if self.suspicion_of(leader).is_none() {
+            return;
+        }
+        let interval = self.suspicion().reminder_interval();
+        let mut next = Instant::now();
+        let synced = next + 2 * self.log.sync_latency();
+        while next <= synced {
+            sleep_until(next).await;
+            next += interval;
+            let reminders = voters.iter().map(|link| link.call(Request::LeaderLost { leader, last: None }));
+            drop(timeout_at(next, join_all(reminders)).await);
         }
     }
 

@@ -182,54 +182,39 @@ fn followers_that_cannot_win_delay_no_commit_on_slow_disks() {
 }
 
 /// Node 4 supports nodes 2 and 3 and holds back entries for them, but neither gets the support of the other.
-#[test]
-fn candidates_that_cannot_reach_each_other_delay_no_commit_on_slow_disks() {
+fn candidates_that_cannot_reach_each_other() -> Faults {
     let mut faults = Vec::from([2, 3, 4].map(|from| (BAD, late_replies(from))));
     faults.extend([(2, 3), (3, 2)].map(|(from, to)| (ms(8000), Fault::Cut { from, to, lasts: END })));
-    assert_undelayed_on_slow_disks(5, faults);
+    faults
 }
 
 #[test]
-fn x_needed() {
-    for variant in 0..3 {
-        let mut faults = Vec::from([2, 3, 4].map(|from| (BAD, late_replies(from))));
-        faults.extend([(2, 3), (3, 2)].map(|(from, to)| (ms(8000), Fault::Cut { from, to, lasts: END })));
-        faults.push((ms(8000), Fault::SlowDisk { node: 5, sync_time: ms(60_000)..=ms(60_000), lasts: END }));
-        match variant {
-            0 => faults.push((ms(20_000), Fault::Cut { from: 1, to: 3, lasts: END })),
-            1 => faults.push((
-                ms(20_000),
-                Fault::SlowDisk { node: 3, sync_time: ms(60_000)..=ms(60_000), lasts: END },
-            )),
-            _ => faults.push((ms(20_000), Fault::Crash { node: 3, has_power: true, lasts: END })),
-        }
-        let report = play(&on_slow_disks(Plan { calm_from: ms(48_000), ..loaded(5, faults, 5, END) }));
-        let l: Vec<_> = report.latencies.iter().map(|it| it.as_millis() / 100).collect();
-        println!("X needed {variant} {:?} fails {} {l:?}", report.leaders, report.failures.len());
-    }
-    for link in [Link::Lossy, Link::Distant] {
-        for nodes in [3, 5] {
-            for time in [300, 600] {
-                for slow in [vec![2], vec![2, 3]] {
-                    for seed in 0..2 {
-                        let mut faults = link.faults(nodes);
-                        for &node in &slow {
-                            faults.push((
-                                ms(6000),
-                                Fault::SlowDisk { node, sync_time: ms(time)..=ms(time), lasts: END },
-                            ));
-                        }
-                        let report = play(&Plan { seed, ..loaded(nodes, faults, 50, ms(32_000)) });
-                        println!(
-                            "X mixed {link:?} {nodes} {time} {slow:?} term {} {:?} max {:?}",
-                            report.term,
-                            report.leaders,
-                            latency(&report, 100)
-                        );
-                    }
-                }
-            }
-        }
+fn candidates_that_cannot_reach_each_other_delay_no_commit_on_slow_disks() {
+    assert_undelayed_on_slow_disks(5, candidates_that_cannot_reach_each_other());
+}
+
+/// Node 3 loses the leader too, and keeps asking with an outdated log. Every commit then needs node 4.
+#[test]
+fn a_voter_that_every_commit_needs_delays_it_briefly_for_candidates_that_cannot_win() {
+    const HOLD: Duration = ms(500);
+    let mut faults = candidates_that_cannot_reach_each_other();
+    faults.push((ms(8000), Fault::SlowDisk { node: 5, sync_time: ms(60_000)..=ms(60_000), lasts: END }));
+    faults.push((ms(20_000), Fault::Cut { from: 1, to: 3, lasts: END }));
+    let report = play(&on_slow_disks(Plan { calm_from: END + ms(3000), ..loaded(5, faults, 5, END) }));
+    assert!(report.failures.is_empty(), "{:?}", report.failures);
+    // Like an fsync, a hold can delay both an acquire's own entry and an earlier one.
+    let longest = latency(&report, 100);
+    assert!(longest < Link::Distant.usual_latency() + 2 * (SLOW_SYNC + HOLD), "{longest:?}");
+}
+
+/// The voter's own fsyncs say nothing about how long the candidate needs.
+#[test]
+fn a_candidate_on_the_only_slow_disk_does_not_lose_to_a_busy_leader() {
+    for seed in 0..4 {
+        let mut faults = Link::Lossy.faults(3);
+        faults.push((ms(6000), Fault::SlowDisk { node: 2, sync_time: SLOW_SYNC..=SLOW_SYNC, lasts: END }));
+        let report = play(&Plan { seed, ..loaded(3, faults, 50, END) });
+        assert_ne!(report.leaders[1].1, 1, "seed {seed}");
     }
 }
 

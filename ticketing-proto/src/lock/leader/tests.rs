@@ -4,7 +4,7 @@ use core::assert_matches;
 
 use super::*;
 use crate::limits::{LeaseSecs, Limits};
-use crate::lock::{Command, Holds, TokenRange};
+use crate::lock::{Change, Holds, TokenRange};
 
 const NOW: Instant = Instant::ORIGIN;
 

@@ -15,7 +15,7 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use super::{
-    Acquire, Command, Holds, Journal, Keys, Locks as _, Outcome, Release, Table, TableConfig, TokenRange,
+    Acquire, Change, Holds, Journal, Keys, Locks as _, Outcome, Release, Table, TableConfig, TokenRange,
 };
 use crate::id::{ConnectionId, Token};
 use crate::key::KeyRef;
