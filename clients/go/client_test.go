@@ -55,7 +55,7 @@ func TestLongWaitKeepsItsPositionAndLease(t *testing.T) {
 			e.respond(409, `{"code": "still_waiting", "definite": false, "position": "p%d"}`, turn)
 			e = m.expect("acquire")
 			m.equal(e.body, object{
-				"key": "k", "lease": 30, "request_id": id, "wait": 3600 - turn, "poll": 10,
+				"key": "k", "lease": 30, "label": defaultLabel(), "request_id": id, "wait": 3600 - turn, "poll": 10,
 				"position": fmt.Sprint("p", turn),
 			})
 		}
@@ -470,7 +470,9 @@ func TestWaitForeverOutlastsTheLongestWaitAndKeepsItsPosition(t *testing.T) {
 			m.suspend(MaxWait)
 			e.respond(409, `{"code": "still_waiting", "definite": false, "position": "p"}`)
 			e = m.expect("acquire")
-			m.equal(e.body, object{"key": "k", "lease": 30, "request_id": id, "wait": 65535, "poll": 10, "position": "p"})
+			m.equal(e.body, object{
+				"key": "k", "lease": 30, "label": defaultLabel(), "request_id": id, "wait": 65535, "poll": 10, "position": "p",
+			})
 		}
 		cancel()
 		_, err := result()

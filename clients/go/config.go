@@ -58,8 +58,8 @@ func ConfigFromEnv() Config {
 // splitList returns the entries of a list that is separated by commas or whitespace.
 func splitList(list string) []string { return strings.Fields(strings.ReplaceAll(list, ",", " ")) }
 
-// A Secret is hidden when it is printed, logged or encoded as JSON. The exception is a Secret within an unexported
-// field, whose methods package fmt cannot call.
+// A Secret is hidden when it is printed, logged or encoded as JSON. Package fmt calls no methods within an
+// unexported field, or when it reports a wrong verb, such as %s for a nested pointer. It then prints the secret.
 type Secret string
 
 func (s Secret) redacted() string {

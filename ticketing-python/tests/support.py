@@ -52,9 +52,8 @@ def wait_or_kill(process: subprocess.Popen[Any]) -> None:
 def warm_up(client: Client, prefix: str = "") -> Client:
     """Uses the client until its direct connection is open, however slow the machine is."""
     with mock.patch.multiple("ticketing_client._direct", FAST=PATIENCE, WARM_UP=1, REOPEN_PAUSE=0.05):
-        until(
-            lambda: client.acquire(f"{prefix}warm-up-{os.getpid()}", **TERMS).release() and client._engine.direct._idle
-        )
+        key = f"{prefix}warm-up-{os.getpid()}"
+        until(lambda: client.acquire(key, auto_renew=False, **TERMS).release() and client._engine.direct._idle)
     return client
 
 
@@ -64,7 +63,7 @@ async def warm_up_async(client: AsyncClient) -> AsyncClient:
     with mock.patch.multiple("ticketing_client._direct", FAST=PATIENCE, WARM_UP=1, REOPEN_PAUSE=0.05):
         while not client._engine.direct.admits_exchange():
             assert time.monotonic() < deadline, "timed out"
-            await (await client.acquire("warm-up", **TERMS)).release()
+            await (await client.acquire("warm-up", auto_renew=False, **TERMS)).release()
             await asyncio.sleep(0.01)
     return client
 

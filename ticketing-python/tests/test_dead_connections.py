@@ -47,6 +47,6 @@ class DeadConnections(unittest.TestCase):
         net = Network("abc")
         net.serve = lambda request: net.reply(request, "A", GRANT.pack(7, 0))
         net.dropped = [(net.links["a"], net.links["a"].session)]
-        net.acquire(wait=8)
+        net.acquire(wait=8, auto_renew=False)
         net.advance(20)
         self.assertEqual((net.kinds, net.closed), ([Hold], ["a"]))

@@ -41,7 +41,7 @@ class Direct(ServerTest):
         tls = {"tls_ca": self.files / "ca.pem", "tls_name": "locks.test"}
         for client in (self.client(self.serve()), self.client(self.serve_tls(), **tls)):
             with mock.patch.object(warm_up(client)._engine.driver, "order", side_effect=AssertionError):
-                self.assertIs(client.acquire("k", **TERMS).release(), Released.RELEASED)
+                self.assertIs(client.acquire("k", auto_renew=False, **TERMS).release(), Released.RELEASED)
 
     def test_interrupt_or_reentry_at_any_line_leaks_nothing(self) -> None:
         client = self.client(self.serve())

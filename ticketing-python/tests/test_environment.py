@@ -126,7 +126,7 @@ class BlockedJobs(ServerTest):
 
     def check(self, client: Client, fault) -> None:
         losses = queue.SimpleQueue()
-        ticket = client.acquire("k", **{**TERMS, "lease": 3})
+        ticket = client.acquire("k", auto_renew=False, **{**TERMS, "lease": 3})
         ticket.on_lost(losses.put)
         try:
             fault()

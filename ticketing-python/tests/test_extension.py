@@ -149,7 +149,7 @@ class Resuming(unittest.TestCase):
         self.assertTrue(second.payload.endswith(POSITION))
         for copy in (second, first):
             net.reply(copy, "A", GRANT.pack(7, 0))
-        net.advance(20)
+        net.advance(9)  # until just before the first renewal
         self.assertEqual((net.kinds, net.requests), ([Hold], []))
 
     def test_grant_on_the_real_leader_corrects_a_stale_hint(self) -> None:

@@ -80,7 +80,9 @@ class Blocking(OnceTest):
         result = self.jobs.once("k", 42, token, **WAIT)
         checkpoint = result.checkpoint
         self.assertEqual((result.status, result.number, checkpoint.number), (RAN, 42, 42))
-        self.assertEqual((checkpoint.token, checkpoint.label), (result.value, f"{socket.gethostname()} pid {os.getpid()}"))
+        self.assertEqual(
+            (checkpoint.token, checkpoint.label), (result.value, f"{socket.gethostname()} pid {os.getpid()}")
+        )
         self.assertTrue(before <= checkpoint.time <= time.time())
         self.assertEqual(json.loads(json.dumps(result.__json__()))["checkpoint"]["number"], 42)
         self.server.stop()
@@ -169,7 +171,8 @@ class Blocking(OnceTest):
 
     def test_five_hosts_that_start_an_hourly_job_up_to_ten_minutes_late_run_it_once(self) -> None:
         runs = []
-        jobs = [self.client(self.address).once_per("k", timedelta(hours=1), **WAIT)(runs.append) for _ in range(5)]
+        hosts = [self.client(self.address).once_per("k", timedelta(hours=1), **WAIT) for _ in range(5)]
+        jobs = [hourly(lambda hour=None: runs.append(hour)) for hourly in hosts]
         for hour in (0, 1):
             for job, delay in zip(jobs, (-0.5, 0, 60, 300, 600)):
                 with clock(TEN + hour * 3600 + delay):
@@ -192,7 +195,7 @@ class Blocking(OnceTest):
 
     def test_decorator_provides_the_ticket(self) -> None:
         job = self.jobs.once("k", 1, **WAIT)
-        result = job(lambda extra: job.ticket.token + extra)(extra=1)
+        result = job(lambda extra=0: job.ticket.token + extra)(extra=1)
         self.assertEqual(result.value, result.checkpoint.token + 1)
         self.assertRaises(RuntimeError, getattr, job, "ticket")
 

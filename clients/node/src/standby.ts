@@ -130,7 +130,8 @@ export class Standby {
     if (this.#state !== "new") return;
     this.#state = "started";
     users++;
-    platform.clearTimeout.call(undefined, lingering);
+    if (lingering !== undefined) platform.clearTimeout.call(undefined, lingering);
+    lingering = undefined;
     thread ??= new Thread(this.#transport.warnings);
     if (this.#needsDefaultCas) thread.shareDefaultCas();
   }

@@ -407,7 +407,9 @@ class BaseOnce(Handle, Generic[K]):
 
     def _refusal(self, why: str) -> TypeError:
         key = self._job.key
-        call = "once_per({}, period, work, ...)" if isinstance(self._job.numbering, Period) else "once({}, number, work)"
+        call = (
+            "once_per({}, period, work, ...)" if isinstance(self._job.numbering, Period) else "once({}, number, work)"
+        )
         for_each = call.format(f"f{key + '/{name}'!r}")
         return TypeError(
             f"the decorator of job {key!r} records one run for everything that it wraps, but {why}. Pass the work "

@@ -101,7 +101,7 @@ public final class DistributedLock implements Lock {
             throw new TicketingException.Lost(outer.ticket().loss().get());
         }
         if (isHeld && options.limit > 1) {
-            throw new IllegalStateException("this thread already holds a slot of this semaphore, which is not "
+            throw new IllegalStateException("this thread already holds a slot, and a semaphore is not "
                     + "reentrant; for one slot per task, pass each task a ticket from Client.acquire");
         }
         Ticket ticket = isHeld ? outer.ticket() : acquire(millis, isInterruptible);
