@@ -38,7 +38,8 @@ async function lockAndClose() {
 const scenarios = {
   async streams() {
     const before = streamFlags();
-    await lockAndClose();
+    // The client stays open, because Node itself opens standard error when it closes any socket.
+    await connect().withLock("k", (ticket) => blockWhile(() => isUnchanged(ticket)));
     if (streamFlags() !== before) print(`${before} became ${streamFlags()}`);
   },
   async afterClose() {
