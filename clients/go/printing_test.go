@@ -30,7 +30,8 @@ func printedForms(value any) []string {
 
 func TestPrintedConfigShowsEverythingButTheSecret(t *testing.T) {
 	config := Config{URLs: []string{"https://locks.example"}, Secret: "hunter2"}
-	for _, form := range append(printedForms(config), fmt.Sprint(&config), fmt.Sprintf("%+v", &config)) {
+	encoded, _ := json.Marshal(&config)
+	for _, form := range append(printedForms(config), fmt.Sprint(&config), fmt.Sprintf("%+v", &config), string(encoded)) {
 		if strings.Contains(form, "hunter2") || !strings.Contains(form, "https://locks.example") {
 			t.Error(form)
 		}

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import copy
 import os
 import socket
 import unittest
+from functools import partial
 from unittest import mock
 
 from support import TERMS, ServerTest
@@ -37,6 +39,8 @@ class Labels(ServerTest):
     def test_an_odd_host_name_gives_a_valid_label(self) -> None:
         with mock.patch("socket.gethostname", return_value="\udcff" + "é" * 200):
             self.assertEqual(_default_label.__wrapped__(7).decode(), "?" + "é" * 49 + " pid 7")
+        with mock.patch("socket.gethostname", side_effect=OSError):
+            self.assertEqual(_default_label.__wrapped__(7), b"unknown-host pid 7")
 
 
 class Decorators(unittest.TestCase):
@@ -67,6 +71,18 @@ class Decorators(unittest.TestCase):
         daily(define())
         with self.assertRaisesRegex(TypeError, "both .*sales and .*stock"):
             daily(stock)
+
+    def test_lambdas_and_partials_are_told_apart(self) -> None:
+        for first, second in (
+            (lambda: print("sales"), lambda: print("stock")),
+            (partial(print, "a"), partial(print, "b")),
+            (partial(print, "a"), partial(repr, "a")),
+        ):
+            daily = self.client.once_per("k", 60)
+            daily(first)
+            daily(copy.copy(first))
+            with self.assertRaisesRegex(TypeError, "decorates both"):
+                daily(second)
 
 
 class Eventlet(ServerTest):

@@ -4,13 +4,17 @@ from __future__ import annotations
 
 import contextlib
 import subprocess
+import sys
 import textwrap
 import time
+import unittest
 
 from support import ServerTest
 from test_blocks import OVER_A_LEASE, SHORT
 
 from ticketing_client import Released
+
+NEEDS_LATE_HANDLER = unittest.skipIf(sys.version_info < (3, 10), "the handler runs inside the block")
 
 SETUP = f"""
 import asyncio, signal, sys, warnings
@@ -42,7 +46,7 @@ def rows():
     return range(10_000_000)
 
 
-def survive(work):
+def survive(key, work):
     # This keeps the exception and its frames, as a notebook does.
     try:
         result = work()
@@ -52,6 +56,7 @@ def survive(work):
         kept.append(error)
     else:
         raise AssertionError("the work was not interrupted")
+    assert client.holders(key).holders, "the interrupt did not skip the release"
 """
 
 
@@ -68,6 +73,7 @@ class Interrupts(ServerTest):
         process = self.spawn(self.address, "-c", source, stdin=pipe, stdout=pipe, stderr=subprocess.DEVNULL)
         self.assertEqual(process.stdout.readline(), "done\n")
 
+    @NEEDS_LATE_HANDLER
     def test_each_kind_of_statement_stops_renewing(self) -> None:
         self.start("""
             def block(manager):
@@ -84,17 +90,18 @@ class Interrupts(ServerTest):
                 await async_block(await asynchronous.acquire("awaited", **terms))
 
             lock = client.lock("lock", **terms)
-            survive(lambda: block(lock))
-            survive(lambda: block(client.acquire("acquire", **terms)))
-            survive(lambda: async_block(asynchronous.lock("async-lock", **terms)))
-            survive(lambda: async_block(asynchronous.acquire("async-acquire", **terms)))
-            survive(awaited)
+            survive("lock", lambda: block(lock))
+            survive("acquire", lambda: block(client.acquire("acquire", **terms)))
+            survive("async-lock", lambda: async_block(asynchronous.lock("async-lock", **terms)))
+            survive("async-acquire", lambda: async_block(asynchronous.acquire("async-acquire", **terms)))
+            survive("awaited", awaited)
             with lock:  # waits for the lease, instead of calling this a reentry
                 pass
         """)
-        for key in ("lock", "acquire", "async-lock", "async-acquire", "awaited"):
+        for key in ("acquire", "async-lock", "async-acquire", "awaited"):
             self.assertTrue(self.is_free(self.other, key))
 
+    @NEEDS_LATE_HANDLER
     def test_a_skipped_finally_renews_until_the_ticket_is_discarded_or_reaches_its_maximum_hold(self) -> None:
         self.start("""
             def work(key, **options):
@@ -104,17 +111,19 @@ class Interrupts(ServerTest):
                 finally:
                     ticket.release()
 
-            survive(lambda: work("discarded"))
+            survive("discarded", lambda: work("discarded"))
             kept.clear()
-            survive(lambda: work("limited", max_hold=4))
+            survive("limited", lambda: work("limited", max_hold=4))
+            survive("kept", lambda: work("kept"))
         """)
+        time.sleep(OVER_A_LEASE)
+        self.assert_held(self.other, "kept")
         for key in ("discarded", "limited"):
             self.assertTrue(self.is_free(self.other, key))
 
     def test_work_that_has_discarded_its_exit_method_keeps_renewing(self) -> None:
         def enter(manager):
-            leave = manager.__exit__
-            ticket = manager.__enter__()
+            leave, ticket = manager.__exit__, manager.__enter__()
             del leave
             return ticket
 

@@ -2,6 +2,7 @@ import { hostname } from "node:os";
 import { isPermitted } from "./runtime.js";
 
 const MAX_HOST_LENGTH = 100;
+const UNKNOWN_HOST = "unknown-host";
 
 let label: string | undefined;
 
@@ -12,6 +13,11 @@ export function defaultLabel(): string {
 }
 
 function printableHost(): string {
-  const host = isPermitted({ name: "sys", kind: "hostname" }) ? hostname() : "unknown-host";
-  return host.slice(0, MAX_HOST_LENGTH).replace(/[^!-~]/g, "?");
+  if (!isPermitted({ name: "sys", kind: "hostname" })) return UNKNOWN_HOST;
+  try {
+    const host = hostname().slice(0, MAX_HOST_LENGTH);
+    return host.replace(/[^!-~]/g, "?");
+  } catch {
+    return UNKNOWN_HOST;
+  }
 }

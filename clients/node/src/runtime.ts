@@ -14,7 +14,6 @@ type Permission =
 interface DenoGlobal {
   Deno?: {
     permissions: { querySync(permission: Permission): { state: string } };
-    unrefTimer(timer: number): void;
   };
 }
 
@@ -22,12 +21,6 @@ interface DenoGlobal {
 export function isPermitted(permission: Permission): boolean {
   const { Deno } = globalThis as DenoGlobal;
   return Deno === undefined || Deno.permissions.querySync(permission).state === "granted";
-}
-
-/** Lets the process exit before a timer fires. Deno's timers, and those of jsdom, are numbers. */
-export function unref(timer: ReturnType<typeof setTimeout> | number): void {
-  if (typeof timer === "number") (globalThis as DenoGlobal).Deno?.unrefTimer(timer);
-  else timer.unref();
 }
 
 /** Returns true if the runtime may use a proxy for `url`, which no option prevents in Bun. */

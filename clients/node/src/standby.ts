@@ -1,12 +1,13 @@
 // The main thread's side of the standby: a worker thread that renews tickets while the event loop is blocked.
 
+// Unlike the global timers, these outlive a test runner's sandbox.
+import { clearTimeout, setTimeout } from "node:timers";
 import { Worker } from "node:worker_threads";
-import { IS_BUN, unref } from "./runtime.js";
+import { IS_BUN } from "./runtime.js";
 import { createPage, type Hold, type Seat, seatsOf } from "./seat.js";
 import { type FromStandby, ROUTE_INTERVAL_MS, type ToStandby } from "./standby-messages.js";
 import { PROGRAM } from "./standby-program.js";
 import { now } from "./time.js";
-import { platform } from "./timer.js";
 import type { Transport } from "./transport.js";
 import { readDefaultCas } from "./trust.js";
 import type { Warnings } from "./warnings.js";
@@ -103,11 +104,14 @@ function endThreadLater(): void {
   // Ending a worker can crash Bun. A thread that has failed stays, so that its warning does not repeat.
   if (IS_BUN || !thread?.isRunning) return;
   const end = () => {
+    // An application's fake `clearTimeout` does not cancel this timer.
+    if (users > 0) return;
     thread?.end();
     thread = undefined;
   };
-  lingering = platform.setTimeout.call(undefined, end, LINGER_MS);
-  unref(lingering);
+  lingering = setTimeout(end, LINGER_MS);
+  // A fake timer can be a number.
+  lingering.unref?.();
 }
 
 /** One client's access to the standby. */
@@ -130,8 +134,7 @@ export class Standby {
     if (this.#state !== "new") return;
     this.#state = "started";
     users++;
-    if (lingering !== undefined) platform.clearTimeout.call(undefined, lingering);
-    lingering = undefined;
+    clearTimeout(lingering);
     thread ??= new Thread(this.#transport.warnings);
     if (this.#needsDefaultCas) thread.shareDefaultCas();
   }

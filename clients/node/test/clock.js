@@ -22,7 +22,7 @@ export function suspend(ms) {
 }
 
 platform.setTimeout = (callback, ms) => {
-  const timer = { callback, dueAt: monotonic() + ms, unref: () => timer.handle?.unref() };
+  const timer = { callback, dueAt: monotonic() + ms };
   if (simulation) simulation.timers.add(timer);
   else timer.handle = setTimeout(callback, ms);
   return timer;

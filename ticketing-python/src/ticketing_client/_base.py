@@ -78,7 +78,6 @@ class Engine:
     """A client's broker, I/O thread and connections in one process."""
 
     def __init__(self, config: Config) -> None:
-        refuse_eventlet()
         config.secret.is_reading = False  # the reading thread does not exist in a forked child
         self.broker = Broker(now(), config)
         self.driver = Driver(self.broker)
@@ -145,6 +144,7 @@ class BaseClient(Handle):
             base_protocol,
             is_default=isinstance(addresses[0], UnconfirmedDefault),
         )
+        refuse_eventlet()
         self._is_closed = False
         self._engines = {os.getpid(): Engine(self._config)}
         if is_uwsgi_master():

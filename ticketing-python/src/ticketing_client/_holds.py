@@ -22,7 +22,7 @@ class Hold:
     """A granted lock.
 
     Callers and the I/O thread share it without a mutex: `valid_until` only grows, and `loss`, `is_released`
-    and `is_signalled` are never reset. Only the I/O thread uses `watchers`.
+    and `is_signalled` are never reset. Only the I/O thread uses `watchers`. Any thread may call `is_abandoned`.
     """
 
     siblings: set[Hold] | None = None  # for a limit above 1, this client's holds of the key

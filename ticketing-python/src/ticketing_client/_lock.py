@@ -20,7 +20,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Callable, Generic, TypeVar
 
 from ._base import BaseTicket, Handle
-from ._internals import FrameId, LineId, calling_line, current_job, is_degraded, stack, task_frames
+from ._internals import FrameId, LineId, calling_statement, current_job, is_degraded, stack, task_frames
 from ._runtime import log, running_loop
 from ._statements import ExitLookup
 from ._terms import Terms
@@ -95,7 +95,7 @@ class ExitMethod:
         lookup = Lookup()
         _latest.reference = weakref.ref(lookup)
         method = partial(self._call, lookup) if lock is None else partial(self._call, lookup, lock)
-        lookup.exit = ExitLookup(weakref.ref(method), calling_line())
+        lookup.exit = ExitLookup(weakref.ref(method), calling_statement())
         return method
 
     @staticmethod

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import enum
+import functools
 import inspect
 import os
 import time
@@ -12,7 +13,7 @@ from contextlib import contextmanager
 from contextvars import ContextVar
 from dataclasses import asdict, dataclass
 from datetime import datetime, tzinfo
-from typing import Any, Callable, Generic, TypedDict, TypeVar
+from typing import Any, Callable, Generic, NamedTuple, TypedDict, TypeVar
 
 from ._base import BaseTicket, Handle
 from ._driver import Driver
@@ -383,6 +384,22 @@ def _required_argument(function: Callable[..., object]) -> str | None:
     return next((each.name for each in named if each.default is each.empty), None)
 
 
+class _Work(NamedTuple):
+    """What tells one decorated function from another."""
+
+    name: str
+    code: object = None  # of a lambda, which has no name of its own
+    arguments: object = None  # of a partial
+
+    @classmethod
+    def of(cls, function: Callable[..., object]) -> _Work:
+        if isinstance(function, functools.partial):
+            return cls.of(function.func)._replace(arguments=(function.args, function.keywords))
+        qualified = getattr(function, "__qualname__", type(function).__qualname__)
+        code = getattr(function, "__code__", None) if qualified.endswith("<lambda>") else None
+        return cls(f"{getattr(function, '__module__', None)}.{qualified}", code)
+
+
 class BaseOnce(Handle, Generic[K]):
     """The part of a job's decorator that the blocking and asyncio clients share."""
 
@@ -393,17 +410,17 @@ class BaseOnce(Handle, Generic[K]):
             raise TypeError("a decorator derives the period at each call; to pass at, also pass work")
         self._job = job
         self._ticket: ContextVar[K] = ContextVar("ticket")
-        self._decorated: str | None = None
+        self._decorated: _Work | None = None
 
     def _admit(self, function: Callable[..., object]) -> None:
         """Refuses a function whose calls may do different work, because one record would stand for all of them."""
-        qualified = getattr(function, "__qualname__", type(function).__qualname__)
-        name = f"{getattr(function, '__module__', None)}.{qualified}"
+        work = _Work.of(function)
         if argument := _required_argument(function):
-            raise self._refusal(f"{name} takes {argument!r}, so only its first call would run")
-        if self._decorated not in (None, name):
-            raise self._refusal(f"it decorates both {self._decorated} and {name}, so only one of them would run")
-        self._decorated = name
+            raise self._refusal(f"{work.name} takes {argument!r}, so only its first call would run")
+        first = self._decorated or work
+        if first != work:
+            raise self._refusal(f"it decorates both {first.name} and {work.name}, so only one of them would run")
+        self._decorated = work
 
     def _refusal(self, why: str) -> TypeError:
         key = self._job.key

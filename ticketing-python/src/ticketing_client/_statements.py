@@ -4,8 +4,7 @@ Python delays a signal's handler during an operator that runs in C. After a bloc
 raises at the start of the exit method, before any of its code. Only the statement references the bound exit method,
 so the statement has ended once that method is gone.
 
-An exit stack or a wrapper may discard the method while the work goes on. Unlike a statement, they look it up on
-another line than the one that enters.
+An exit stack or a wrapper may discard the method while the work goes on, so only a statement's own lookup counts.
 """
 
 from __future__ import annotations
@@ -14,14 +13,14 @@ import weakref
 from types import MethodType
 from typing import Any, Callable, NamedTuple
 
-from ._internals import LineId, calling_line
+from ._internals import LineId, calling_statement
 
 
 class ExitLookup(NamedTuple):
     """One lookup of an exit method."""
 
     method: weakref.ref[Any]
-    line: LineId | None
+    line: LineId | None  # `None` unless a statement made the lookup
 
     def statement_end(self, entry: LineId | None) -> Callable[[], bool] | None:
         """Returns a test for the end of the statement that enters on the line `entry`, if the lookup is its own."""
@@ -40,5 +39,5 @@ class WatchedExit:
         if instance is None:
             return self._function
         method = MethodType(self._function, instance)
-        instance._exit_lookup = ExitLookup(weakref.ref(method), calling_line())
+        instance._exit_lookup = ExitLookup(weakref.ref(method), calling_statement())
         return method

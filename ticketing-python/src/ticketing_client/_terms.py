@@ -75,7 +75,10 @@ def _check_label(text: str) -> bytes:
 
 @functools.cache
 def _default_label(pid: int) -> bytes:
-    host = socket.gethostname().encode(errors="replace")[:MAX_HOST].decode(errors="ignore")
+    try:
+        host = socket.gethostname().encode(errors="replace")[:MAX_HOST].decode(errors="ignore")
+    except OSError:
+        host = "unknown-host"
     return f"{host} pid {pid}".encode()
 
 

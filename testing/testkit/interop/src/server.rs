@@ -97,7 +97,8 @@ impl Server {
                 let start = || {
                     let secret = Secret::new(SECRET.as_bytes());
                     let mut config =
-                        ServerConfig::new(secret, fresh_tokens().expect("a clock and OS randomness")).in_memory();
+                        ServerConfig::new(secret, fresh_tokens().expect("a clock and OS randomness"))
+                            .in_memory();
                     config.listen = vec![(Wire::V3, v3), (Wire::T2, t2)];
                     config.wires.v3_early_timeout = Duration::from_millis(EARLY);
                     config.limits.waiters_per_key =
