@@ -12,9 +12,7 @@ type Permission =
   | { name: "sys"; kind: "hostname" };
 
 interface DenoGlobal {
-  Deno?: {
-    permissions: { querySync(permission: Permission): { state: string } };
-  };
+  Deno?: { permissions: { querySync(permission: Permission): { state: string } } };
 }
 
 /** Returns false if Deno would prompt for the access, or refuse it. */

@@ -8,10 +8,12 @@ export type ToStandby =
   | { type: "page"; page: SharedArrayBuffer }
   | { type: "trust"; certificates: string[] }
   | { type: "route"; time: number; number: number; route: Route; shortestLease: number }
+  | { type: "linger" }
   | { type: "pong"; time: number };
 
 /** From the standby to the main thread. `number` is that of a route. */
 export type FromStandby =
   | { type: "ping" }
+  | { type: "lingered" }
   | { type: "warning"; number: number; message: string }
   | { type: "forgotten"; number: number };

@@ -21,6 +21,8 @@ const MIN_SCAN_INTERVAL_MS = 50;
 const MAX_SCAN_INTERVAL_MS = 750;
 /** A client that has had no ticket for this time sends its route again before its next one. */
 const FORGET_AFTER_MS = 3 * ROUTE_INTERVAL_MS;
+/** How long the thread outlives its last client, so that a client for each call stays cheap. */
+const LINGER_MS = 1000;
 
 /** What the standby knows of a client. */
 interface Client {
@@ -39,6 +41,7 @@ let clockOffset = 0;
 let isPingPending = false;
 let scanIntervalMs = Infinity;
 let scans: ReturnType<typeof setInterval> | undefined;
+let lingering: ReturnType<typeof setTimeout> | undefined;
 
 /** Returns the main thread's time. It lags by the delay of a message, and is never ahead, so no validity is too long. */
 function mainTime(): number {
@@ -59,7 +62,14 @@ function onMessage(message: ToStandby): void {
   if (message.type === "page") seats.push(...seatsOf(message.page));
   else if (message.type === "trust") setDefaultCas(message.certificates);
   else if (message.type === "pong") isPingPending = false;
+  else if (message.type === "linger") linger();
   else onRoute(message.number, message.route, message.shortestLease);
+}
+
+/** On the main thread, a test runner could fake this timer, cancel it or report it as a leak. */
+function linger(): void {
+  clearTimeout(lingering);
+  lingering = setTimeout(() => post({ type: "lingered" }), LINGER_MS);
 }
 
 function onRoute(number: number, route: Route, shortestLease: number): void {

@@ -1,7 +1,5 @@
 // The main thread's side of the standby: a worker thread that renews tickets while the event loop is blocked.
 
-// Unlike the global timers, these outlive a test runner's sandbox.
-import { clearTimeout, setTimeout } from "node:timers";
 import { Worker } from "node:worker_threads";
 import { IS_BUN } from "./runtime.js";
 import { createPage, type Hold, type Seat, seatsOf } from "./seat.js";
@@ -11,9 +9,6 @@ import { now } from "./time.js";
 import type { Transport } from "./transport.js";
 import { readDefaultCas } from "./trust.js";
 import type { Warnings } from "./warnings.js";
-
-/** How long the thread outlives its last client, so that a client for each call stays cheap. */
-const LINGER_MS = 1000;
 
 /** The worker that all clients share. It lets the process exit. */
 class Thread {
@@ -89,6 +84,7 @@ class Thread {
   #onMessage(message: FromStandby): void {
     if (message.type === "ping") this.post({ type: "pong", time: now() });
     else if (message.type === "warning") this.recipients.get(message.number)?.log(message.message);
+    else if (message.type === "lingered") endThreadIfUnused();
     else this.recipients.delete(message.number);
   }
 }
@@ -97,21 +93,12 @@ let thread: Thread | undefined;
 let routes = 0;
 /** The number of open clients that have started the thread. */
 let users = 0;
-let lingering: ReturnType<typeof setTimeout> | undefined;
 
-/** Ends the thread unless a client uses it soon. A running worker keeps this copy of the module in memory. */
-function endThreadLater(): void {
-  // Ending a worker can crash Bun. A thread that has failed stays, so that its warning does not repeat.
-  if (IS_BUN || !thread?.isRunning) return;
-  const end = () => {
-    // An application's fake `clearTimeout` does not cancel this timer.
-    if (users > 0) return;
-    thread?.end();
-    thread = undefined;
-  };
-  lingering = setTimeout(end, LINGER_MS);
-  // A fake timer can be a number.
-  lingering.unref?.();
+/** A running worker keeps this copy of the module in memory. */
+function endThreadIfUnused(): void {
+  if (users > 0) return;
+  thread?.end();
+  thread = undefined;
 }
 
 /** One client's access to the standby. */
@@ -134,7 +121,6 @@ export class Standby {
     if (this.#state !== "new") return;
     this.#state = "started";
     users++;
-    clearTimeout(lingering);
     thread ??= new Thread(this.#transport.warnings);
     if (this.#needsDefaultCas) thread.shareDefaultCas();
   }
@@ -145,7 +131,8 @@ export class Standby {
     this.#state = "closed";
     if (!wasStarted) return;
     users--;
-    if (users === 0) endThreadLater();
+    // Ending a worker can crash Bun.
+    if (users === 0 && !IS_BUN) thread?.post({ type: "linger" });
   }
 
   /** Returns the seat in which the standby now guards a ticket, or undefined if no thread runs. */
