@@ -64,7 +64,7 @@ class Renewals:
             if hold.is_abandoned and hold.is_abandoned():
                 self._warnings.append(
                     f"the block, thread or task that held {hold.key.decode()!r} (token {hold.token}) ended without "
-                    "releasing it; its lease will expire"
+                    "leaving the lock; its lease will expire"
                 )
             else:
                 self._start(Renewal(hold, hold.terms.lease, hold.valid_until, None))
