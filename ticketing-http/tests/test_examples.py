@@ -62,7 +62,7 @@ class NodePackage(unittest.TestCase):
 
 
 class Release(unittest.TestCase):
-    """The last release's examples and shims, unchanged, with today's libraries."""
+    """The last release's examples and shims with today's libraries."""
 
     @classmethod
     def setUpClass(cls):

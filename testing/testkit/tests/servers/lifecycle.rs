@@ -57,7 +57,7 @@ fn a_fixed_port_needs_a_record_or_in_memory(adapter: Adapter) {
     for refused in
         [start(&[free, fixed], plain()), start(&[free], with_fixed_v3), start(&[fixed], only_tokens)]
     {
-        let error = refused.err().expect("the server started").to_string();
+        let error = refused.expect_err("the server started").to_string();
         assert!(
             ["with_record", "in_memory", "ticketing-server"].iter().all(|it| error.contains(it)),
             "{error}"
