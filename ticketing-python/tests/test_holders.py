@@ -12,7 +12,7 @@ from unittest import mock
 from support import TERMS, ServerTest
 
 from ticketing_client import AsyncClient, Client
-from ticketing_client._terms import _default_label
+from ticketing_client._terms import default_label
 
 
 class Labels(ServerTest):
@@ -38,9 +38,9 @@ class Labels(ServerTest):
 
     def test_an_odd_host_name_gives_a_valid_label(self) -> None:
         with mock.patch("socket.gethostname", return_value="\udcff" + "é" * 200):
-            self.assertEqual(_default_label.__wrapped__(7).decode(), "?" + "é" * 49 + " pid 7")
+            self.assertEqual(default_label().decode(), f"?{'é' * 49} pid {os.getpid()}")
         with mock.patch("socket.gethostname", side_effect=OSError):
-            self.assertEqual(_default_label.__wrapped__(7), b"unknown-host pid 7")
+            self.assertEqual(default_label().decode(), f"unknown-host pid {os.getpid()}")
 
 
 class Decorators(unittest.TestCase):

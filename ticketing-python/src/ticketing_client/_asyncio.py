@@ -30,7 +30,8 @@ from ._client import Client, Ticket
 from ._direct import Direct
 from ._driver import Driver, Question
 from ._holds import Hold
-from ._internals import calling_frame, calling_line
+from ._internals import calling_frame
+from ._jobs import watch_owner
 from ._lazy import finish_async, outlast
 from ._lock import BaseLock, ExitMethod
 from ._once import NO_WORK, BaseOnce, Job, OnceOptions, OnceResult, PeriodOptions, Run
@@ -41,7 +42,7 @@ from ._results import AcquireError, Loss, Rejected, Released, TicketingError, Ti
 from ._runtime import now
 from ._scope import Scope, scoped_acquires
 from ._state import KeyState
-from ._statements import ExitLookup, WatchedExit
+from ._statements import Statement, WatchedExit
 from ._supervisor import Supervisor, loop_probe
 from ._terms import Duration, Keys, Terms, seconds, wrong_type
 from ._uwsgi import is_uwsgi_master
@@ -292,7 +293,8 @@ class AsyncClient(BaseClient):
             limit,
             shared,
         )
-        return Acquiring(self._acquire(check, _current_owner()))
+        use = _Use()
+        return Acquiring(self._acquire(check, _current_owner(), use), use)
 
     acquire.__doc__ = Client.acquire.__doc__
 
@@ -340,12 +342,16 @@ class AsyncClient(BaseClient):
                     return await self._claim(acquire, _current_owner(), scope)
             raise
 
-    async def _acquire(self, check: Callable[[], Terms], owner: object) -> AsyncTicket:
-        return await self._claim(Acquire(check(), now()), owner)
+    async def _acquire(self, check: Callable[[], Terms], owner: object, use: _Use | None = None) -> AsyncTicket:
+        ticket = await self._claim(Acquire(check(), now()), owner)
+        if use and not use.is_block:
+            watch_owner(ticket._hold, ticket._engine.broker.holds)
+        return ticket
 
     async def _claim(self, acquire: Acquire, owner: object, scope: Scope | None = None) -> AsyncTicket:
         refuse_eventlet()
         engine = self._engine
+        acquire.default_label = engine.default_label
         if scope:
             acquire.is_abandoned = loop_probe()
         try:
@@ -494,14 +500,13 @@ class AsyncTicket(BaseTicket):
         else:
             self.drop()
 
-    def _enter_task(self) -> None:
+    def _enter_task(self, statement: Statement | None) -> None:
         owner = _current_owner()
-        self._enter(owner)
+        self._enter(owner, statement)
         self._hold.is_abandoned = functools.partial(_is_stranded, owner, loop_probe())
 
     async def __aenter__(self) -> AsyncTicket:
-        self._enter_task()
-        self._follow_statement(self._exit_lookup, calling_line())
+        self._enter_task(self._statement)
         return self
 
     async def __aexit__(
@@ -517,13 +522,20 @@ class AsyncTicket(BaseTicket):
         __aexit__ = WatchedExit(__aexit__)
 
 
+class _Use:
+    """Tells an acquire how its caller uses it, which is known only when it starts."""
+
+    is_block = False
+
+
 class Acquiring(Coroutine[Any, Any, AsyncTicket]):
     """A pending acquire, for use with `await` or `async with`. If it is cancelled, any late grant is released."""
 
-    def __init__(self, acquiring: Coroutine[Any, Any, AsyncTicket]) -> None:
+    def __init__(self, acquiring: Coroutine[Any, Any, AsyncTicket], use: _Use) -> None:
         self._acquiring = acquiring
+        self._use = use
         self._ticket: AsyncTicket | None = None
-        self._exit_lookup: ExitLookup | None = None  # see `WatchedExit`
+        self._statement: Statement | None = None  # see `WatchedExit`
 
     def __await__(self) -> Generator[Any, Any, AsyncTicket]:
         return self._acquiring.__await__()
@@ -538,10 +550,9 @@ class Acquiring(Coroutine[Any, Any, AsyncTicket]):
         self._acquiring.close()
 
     async def __aenter__(self) -> AsyncTicket:
-        line = calling_line()
+        self._use.is_block = True
         self._ticket = await self._acquiring
-        self._ticket._enter_task()
-        self._ticket._follow_statement(self._exit_lookup, line)
+        self._ticket._enter_task(self._statement)
         return self._ticket
 
     async def __aexit__(
@@ -595,10 +606,9 @@ class AsyncLock(BaseLock[AsyncTicket]):
     async def __aenter__(self) -> AsyncTicket:
         lookup = self._begin()
         frame = calling_frame()
-        line = calling_line()
         ticket = await self._client._acquire(lambda: self._terms, _current_owner())
-        ticket._enter_task()
-        return self._add(ticket, lookup, frame, line)
+        ticket._enter_task(lookup.statement if lookup else None)
+        return self._add(ticket, lookup, frame)
 
     if TYPE_CHECKING:
 

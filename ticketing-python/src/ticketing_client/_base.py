@@ -21,8 +21,6 @@ from ._default import UnconfirmedDefault
 from ._direct import Direct
 from ._driver import Driver, Question
 from ._holds import Hold
-from ._internals import LineId
-from ._jobs import watch_owner
 from ._requests import Acquire, AcquireOutcome, Advance, Query, QueryOutcome, ReleaseOutcome, Tell
 from ._results import (
     AcquireError,
@@ -38,9 +36,19 @@ from ._results import (
     Unsupported,
     WrongService,
 )
-from ._runtime import has_eventlet_threads, log, now
-from ._statements import ExitLookup
-from ._terms import MAX_ID, MAX_LEASE, Duration, check_key, check_timeout, check_token, whole_seconds, wrong_type
+from ._runtime import log, now
+from ._statements import Statement
+from ._terms import (
+    MAX_ID,
+    MAX_LEASE,
+    Duration,
+    check_key,
+    check_timeout,
+    check_token,
+    default_label,
+    whole_seconds,
+    wrong_type,
+)
 from ._uwsgi import is_uwsgi_master
 
 T = TypeVar("T")
@@ -67,7 +75,8 @@ class Handle:
 
 def refuse_eventlet() -> None:
     """Each acquire calls this too, because eventlet may patch the process after the client was created."""
-    if has_eventlet_threads():
+    patcher = sys.modules.get("eventlet.patcher")
+    if patcher and hasattr(patcher, "is_monkey_patched") and patcher.is_monkey_patched("thread"):
         raise WrongService(
             "eventlet is not supported, because a blocking C call would stop the renewals and lose the lock; "
             "use gevent or threads"
@@ -79,6 +88,7 @@ class Engine:
 
     def __init__(self, config: Config) -> None:
         config.secret.is_reading = False  # the reading thread does not exist in a forked child
+        self.default_label = default_label()
         self.broker = Broker(now(), config)
         self.driver = Driver(self.broker)
         self.direct = Direct(self.driver, self.broker)
@@ -282,7 +292,7 @@ class BaseTicket(Handle):
     """A held lock."""
 
     _is_given_back = True  # so that `__del__` ignores a partly constructed ticket
-    _exit_lookup: ExitLookup | None = None  # see `WatchedExit`
+    _statement: Statement | None = None  # see `WatchedExit`
     _UNPICKLABLE = "pass its key and token instead"
 
     def __init__(self, engine: Engine, hold: Hold, owner: object) -> None:
@@ -294,8 +304,6 @@ class BaseTicket(Handle):
         self._outlives_block = False
         self._was_revoked = False  # a release found no hold while the ticket would still have been valid
         self._is_given_back = False
-        if hold.is_renewing and not hold.terms.is_scoped:
-            watch_owner(hold)
 
     @property
     def key(self) -> str:
@@ -352,7 +360,7 @@ class BaseTicket(Handle):
         self._hold.remaining(now())  # records an expiry that preceded the release
         self._hold.is_released = True
 
-    def _enter(self, owner: object) -> None:
+    def _enter(self, owner: object, statement: Statement | None) -> None:
         hold = self._hold
         if hold.is_entered and not hold.is_released:
             raise RuntimeError(f"the ticket for {self.key!r} is already in a `with` block; tickets are not reentrant")
@@ -361,16 +369,14 @@ class BaseTicket(Handle):
             raise hold.lost_error(self.loss)
         hold.owner = owner
         hold.is_entered = True
-
-    def _follow_statement(self, lookup: ExitLookup | None, entry: LineId | None) -> None:
-        """Stops the renewals if the `with` statement that enters on the line `entry` ends without a release."""
-        if has_ended := lookup and lookup.statement_end(entry):
-            self._hold.abandon_when(has_ended)
+        if statement and statement():  # an earlier statement may have been interrupted before it entered
+            hold.statement = statement
 
     def _outlive_block(self) -> None:
         """Keeps the lock after its `with` block, until `drop` is called."""
         self._outlives_block = True
         self._hold.is_abandoned = None
+        self._hold.statement = None
 
     def _leave_block(self, kind: type[BaseException] | None) -> bool:
         """Ends a `with` block, and returns whether the caller must still release the lock and wait for that."""

@@ -24,7 +24,8 @@ from ._base import (
     refuse_eventlet,
     unwrap,
 )
-from ._internals import calling_frame, calling_line, has_thread_ended
+from ._internals import calling_frame, has_thread_ended
+from ._jobs import watch_owner
 from ._lazy import check_eager, finish
 from ._lock import BaseLock, ExitMethod
 from ._once import NO_WORK, BaseOnce, Job, OnceOptions, OnceResult, PeriodOptions, Run
@@ -233,7 +234,7 @@ class Client(BaseClient):
         Raises:
             AcquireError: No ticket was obtained. The subclass gives the reason.
         """
-        return self._acquire(
+        ticket = self._acquire(
             Terms.check(
                 key,
                 min_work_budget,
@@ -249,6 +250,8 @@ class Client(BaseClient):
                 shared,
             )
         )
+        watch_owner(ticket._hold, ticket._engine.broker.holds)
+        return ticket
 
     def lock(
         self,
@@ -300,6 +303,7 @@ class Client(BaseClient):
     def _claim(self, acquire: Acquire, scope: Scope | None = None) -> Ticket:
         refuse_eventlet()
         engine = self._engine
+        acquire.default_label = engine.default_label
         try:
             hold = engine.direct.acquire(acquire)
             if hold is None:
@@ -447,8 +451,7 @@ class Ticket(BaseTicket):
                 self.drop()
 
     def __enter__(self) -> Ticket:
-        self._enter(_current_owner())
-        self._follow_statement(self._exit_lookup, calling_line())
+        self._enter(_current_owner(), self._statement)
         return self
 
     def __exit__(
@@ -496,8 +499,8 @@ class Lock(BaseLock[Ticket]):
     def __enter__(self) -> Ticket:
         lookup = self._begin()
         ticket = self._client._acquire(self._terms)
-        ticket._enter(_current_owner())
-        return self._add(ticket, lookup, calling_frame(), calling_line())
+        ticket._enter(_current_owner(), lookup.statement if lookup else None)
+        return self._add(ticket, lookup, calling_frame())
 
     if TYPE_CHECKING:
 

@@ -10,6 +10,7 @@ from typing import Callable
 from ._channel import Channel
 from ._results import AcquireError, LockLost, Loss
 from ._state import Blocker
+from ._statements import Statement
 from ._terms import Terms
 
 DRIFT = 0.001  # CD-3
@@ -22,11 +23,13 @@ class Hold:
     """A granted lock.
 
     Callers and the I/O thread share it without a mutex: `valid_until` only grows, and `loss`, `is_released`
-    and `is_signalled` are never reset. Only the I/O thread uses `watchers`. Any thread may call `is_abandoned`.
+    and `is_signalled` are never reset. Only the I/O thread uses `watchers`. Any thread may call `cannot_end`.
     """
 
     siblings: set[Hold] | None = None  # for a limit above 1, this client's holds of the key
-    is_abandoned: Callable[[], bool] | None = None  # whether the `with` block or scoped call can no longer end
+    is_abandoned: Callable[[], bool] | None = None  # whether the thread or task of a block or scoped call is gone
+    statement: Statement | None = None  # the `with` statement that has entered the ticket
+    job: weakref.ref[object] | None = None  # the task, greenlet or future that `watch_owner` has seen acquire it
     doubts: frozenset[str] = frozenset()  # why scoped work may outlive its call, which then lets the lease expire
     uses_reports = False  # a connection with the jobs feature has carried one of its advances
     has_timer_failed = False  # an exception in one of its timers has been logged
@@ -60,10 +63,11 @@ class Hold:
     def is_over(self) -> bool:
         return (self.is_released or self.loss is not None) and not self.watchers
 
-    def abandon_when(self, has_ended: Callable[[], bool]) -> None:
-        """Adds a condition under which the renewals stop."""
-        earlier = self.is_abandoned
-        self.is_abandoned = (lambda: earlier() or has_ended()) if earlier else has_ended
+    def cannot_end(self) -> bool:
+        """Returns whether the block or scoped call will never release the hold, so that its renewals must stop."""
+        if self.statement and self.statement() is None:
+            return True
+        return bool(self.is_abandoned and self.is_abandoned())
 
     def remaining(self, now: float) -> float:
         """Returns the remaining validity. An observed expiry is final, even if a renewal is in flight (XR-4)."""

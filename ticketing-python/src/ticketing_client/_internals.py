@@ -21,7 +21,6 @@ from typing import Any, Callable
 
 # Identifies a frame without keeping it alive. A later call of the same function may get the same id.
 FrameId = tuple[int, CodeType]
-LineId = tuple[int, CodeType, int]
 
 # The instructions with which a `with` statement looks up its methods. Each version of Python has some of them.
 _WITH_OPCODES = {dis.opmap.get(name) for name in ("SETUP_WITH", "BEFORE_WITH", "BEFORE_ASYNC_WITH", "LOAD_SPECIAL")}
@@ -62,18 +61,10 @@ def calling_frame() -> FrameId | None:
     return id(frame), frame.f_code
 
 
-def calling_line() -> LineId | None:
-    """Identifies the line that called the caller."""
+def is_called_by_with() -> bool:
+    """Returns whether a `with` statement called the caller to look up a method."""
     frame = _frame(2)
-    return (id(frame), frame.f_code, frame.f_lineno) if frame else None
-
-
-def calling_statement() -> LineId | None:
-    """Identifies the line that called the caller, if a `with` statement is looking up a method there."""
-    frame = _frame(2)
-    if frame is None or frame.f_code.co_code[frame.f_lasti] not in _WITH_OPCODES:
-        return None
-    return id(frame), frame.f_code, frame.f_lineno
+    return frame is not None and frame.f_code.co_code[frame.f_lasti] in _WITH_OPCODES
 
 
 def stack() -> set[FrameId]:

@@ -3,33 +3,51 @@
 from __future__ import annotations
 
 import asyncio
+import threading
 import weakref
 from typing import Any
 
-from ._holds import Hold
+from ._holds import Hold, Holds
 from ._internals import current_job
 from ._runtime import log, now
 
-# The renewing holds that each task, greenlet or future has acquired. One callback per job serves all of them.
-_holds: weakref.WeakKeyDictionary[Any, weakref.WeakKeyDictionary[Hold, object]] = weakref.WeakKeyDictionary()
+# The holds of the clients that each task, greenlet or future has used. One callback per job serves all of them.
+_used: weakref.WeakKeyDictionary[Any, set[Holds]] = weakref.WeakKeyDictionary()
 
 
-def watch_owner(hold: Hold) -> None:
+class _Thread(threading.local):
+    """Spares most acquires the search for their thread's job."""
+
+    def __init__(self) -> None:
+        self.is_main = threading.get_ident() == threading.main_thread().ident
+        self.job: weakref.ref[Any] | None = None  # until `_job_ended`, which its thread calls
+
+
+_thread = _Thread()
+
+
+def watch_owner(hold: Hold, holds: Holds) -> None:
     """Logs a warning if the acquiring job fails or is cancelled while `hold` renews outside a `with` block."""
-    reference = hold.owner if isinstance(hold.owner, weakref.ref) else current_job()
-    job = reference() if reference else None
+    if not hold.is_renewing:
+        return
+    if isinstance(hold.owner, weakref.ref):
+        hold.job = hold.owner
+    elif not _thread.is_main:
+        hold.job = _thread.job or current_job()
+        _thread.job = hold.job
+    job = hold.job() if hold.job else None
     if job is None:
         return
-    holds = _holds.get(job)
-    if holds is None:
-        holds = weakref.WeakKeyDictionary()
-        _holds[job] = holds
+    used = _used.get(job)
+    if used is None:
+        used = set()
+        _used[job] = used
         if isinstance(job, asyncio.Future):
             if not job.get_loop().is_closed():
                 job.get_loop().call_soon_threadsafe(job.add_done_callback, _job_ended)
         elif subscribe := getattr(job, "add_done_callback", None) or getattr(job, "link", None):
             subscribe(_job_ended)
-    holds[hold] = hold.owner
+    used.add(holds)
 
 
 def _has_failed(job: Any) -> bool:
@@ -42,11 +60,12 @@ def _has_failed(job: Any) -> bool:
 
 
 def _job_ended(job: Any) -> None:
-    holds = _holds.pop(job, None)
-    if not (holds and _has_failed(job)):
+    _thread.job = None
+    used = _used.pop(job, None)
+    if not (used and _has_failed(job)):
         return
-    for hold, owner in list(holds.items()):
-        if hold.owner == owner and not hold.is_entered and hold.remaining(now()):
+    for hold in {hold for holds in used for hold in holds.snapshot()}:
+        if hold.job and hold.job() is job and not hold.is_entered and hold.remaining(now()):
             log.warning(
                 "the task that acquired %r (token %d) failed or was cancelled, and the lock is still being renewed; "
                 "release the ticket, or use it in a `with` block",

@@ -20,9 +20,9 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Callable, Generic, TypeVar
 
 from ._base import BaseTicket, Handle
-from ._internals import FrameId, LineId, calling_statement, current_job, is_degraded, stack, task_frames
+from ._internals import FrameId, current_job, is_called_by_with, is_degraded, stack, task_frames
 from ._runtime import log, running_loop
-from ._statements import ExitLookup
+from ._statements import Statement
 from ._terms import Terms
 
 K = TypeVar("K", bound=BaseTicket)
@@ -60,10 +60,6 @@ class Block(Generic[K]):
         self.lookup: Callable[[], Lookup | None] = lambda: None
         self.kept: list[Block[K]] = []  # see `BaseLock._defer`
 
-    def is_abandoned(self) -> bool:
-        is_abandoned = self.ticket._hold.is_abandoned
-        return bool(is_abandoned and is_abandoned())
-
 
 class Lookup:
     """One lookup of an exit method."""
@@ -71,7 +67,7 @@ class Lookup:
     def __init__(self) -> None:
         self.block: Block[Any] | None = None
         self.is_called = False
-        self.exit: ExitLookup | None = None
+        self.statement: Statement | None = None
 
 
 class _LatestLookup(threading.local):
@@ -95,7 +91,7 @@ class ExitMethod:
         lookup = Lookup()
         _latest.reference = weakref.ref(lookup)
         method = partial(self._call, lookup) if lock is None else partial(self._call, lookup, lock)
-        lookup.exit = ExitLookup(weakref.ref(method), calling_statement())
+        lookup.statement = weakref.ref(method) if is_called_by_with() else None
         return method
 
     @staticmethod
@@ -167,14 +163,14 @@ class BaseLock(Handle, Generic[K]):
         """Rejects reentry, and returns the lookup of the exit method that belongs to this entry."""
         lookup = _latest.take()
         blocks = [block for block in self._blocks.copy() if block.ticket.remaining()]
-        own = [block for block in self._of_same_owner(blocks) if not block.is_abandoned()]
+        own = [block for block in self._of_same_owner(blocks) if not block.ticket._hold.cannot_end()]
         if own and (self._in_same_job(own) or _is_cooperative()):
             raise RuntimeError(
                 f"this thread or task already holds {self._terms.key.decode()!r}; locks are not reentrant"
             )
         return lookup
 
-    def _add(self, ticket: K, lookup: Lookup | None, frame: FrameId | None, line: LineId | None) -> K:
+    def _add(self, ticket: K, lookup: Lookup | None, frame: FrameId | None) -> K:
         block = Block(self, ticket, self._current_owner(), frame)
         if lookup:
             exit_method = weakref.ref(lookup)
@@ -183,8 +179,8 @@ class BaseLock(Handle, Generic[K]):
             # The owner's end alone proves nothing, because a block may pass to another thread with its exit method.
             owner = block.owner
             has_finished = self._has_finished
-            ticket._hold.abandon_when(lambda: not exit_method() and has_finished(owner))
-            ticket._follow_statement(lookup.exit, line)
+            is_stranded = ticket._hold.is_abandoned or (lambda: False)
+            ticket._hold.is_abandoned = lambda: is_stranded() or (not exit_method() and has_finished(owner))
         _entered.set((*(other for other in _entered.get() if other()), weakref.ref(block)))
         self._blocks[block] = None
         return ticket

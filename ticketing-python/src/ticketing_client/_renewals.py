@@ -61,7 +61,7 @@ class Renewals:
                 raise error
             return
         if now >= hold.renew_at:
-            if hold.is_abandoned and hold.is_abandoned():
+            if hold.cannot_end():
                 self._warnings.append(
                     f"the block, thread or task that held {hold.key.decode()!r} (token {hold.token}) ended without "
                     "leaving the lock; its lease will expire"

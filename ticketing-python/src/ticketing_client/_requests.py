@@ -76,6 +76,7 @@ class Acquire(Deadlined):
 
     tell: Tell[AcquireOutcome] | None = None  # until the caller has a result
     is_abandoned: Callable[[], bool] | None = None  # see `Hold`
+    default_label = b""  # that of the calling process
 
     # The extended protocol only.
     request_id = b""
@@ -131,9 +132,10 @@ class Acquire(Deadlined):
         self.attempt = min(attempt + 1, MAX_ATTEMPT)
         wait = self.wait_left(now)
         self.wait_ends_at = now + wait
-        payload = acquire_payload(
-            stamp, self.request_id, attempt, wait, terms.lease, terms.sent_label(), terms.keys, self.position
-        )
+        label = terms.label
+        if label is None:
+            label = b"" if terms.auto_renew is False else self.default_label
+        payload = acquire_payload(stamp, self.request_id, attempt, wait, terms.lease, label, terms.keys, self.position)
         return acquire_request(terms.limit, payload)
 
     def hold(self, now: float, sent_at: float, token: int, queued_ms: int, slot: int = 0) -> Hold:

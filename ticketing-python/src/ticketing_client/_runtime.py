@@ -68,12 +68,6 @@ def active_gevent() -> Any:
     return sys.modules["gevent"] if is_patched and (is_patched("socket") or is_patched("threading")) else None
 
 
-def has_eventlet_threads() -> bool:
-    """Returns whether eventlet has replaced this process's threads with green ones."""
-    is_patched = getattr(sys.modules.get("eventlet.patcher"), "is_monkey_patched", None)
-    return bool(is_patched and is_patched("thread"))
-
-
 def unwind_greenlets(owners: list[object], timeout: float) -> None:
     """Kills this thread's suspended greenlets among `owners`, and waits until they have left their `with` blocks.
 

@@ -11,26 +11,16 @@ from __future__ import annotations
 
 import weakref
 from types import MethodType
-from typing import Any, Callable, NamedTuple
+from typing import Any, Callable
 
-from ._internals import LineId, calling_statement
+from ._internals import is_called_by_with
 
-
-class ExitLookup(NamedTuple):
-    """One lookup of an exit method."""
-
-    method: weakref.ref[Any]
-    line: LineId | None  # `None` unless a statement made the lookup
-
-    def statement_end(self, entry: LineId | None) -> Callable[[], bool] | None:
-        """Returns a test for the end of the statement that enters on the line `entry`, if the lookup is its own."""
-        method = self.method
-        is_statement = entry is not None and entry == self.line and method() is not None
-        return (lambda: method() is None) if is_statement else None
+# A weak reference to the exit method that a `with` statement has looked up.
+Statement = Callable[[], object]
 
 
 class WatchedExit:
-    """A descriptor for an exit method. It stores each lookup on an instance in that instance's `_exit_lookup`."""
+    """A descriptor for an exit method. It stores a statement's lookup in the instance's `_statement`."""
 
     def __init__(self, function: Callable[..., Any]) -> None:
         self._function = function
@@ -39,5 +29,5 @@ class WatchedExit:
         if instance is None:
             return self._function
         method = MethodType(self._function, instance)
-        instance._exit_lookup = ExitLookup(weakref.ref(method), calling_statement())
+        instance._statement = weakref.ref(method) if is_called_by_with() else None
         return method

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import functools
 import math
 import os
 import socket
@@ -73,13 +72,12 @@ def _check_label(text: str) -> bytes:
     return label
 
 
-@functools.cache
-def _default_label(pid: int) -> bytes:
+def default_label() -> bytes:
     try:
         host = socket.gethostname().encode(errors="replace")[:MAX_HOST].decode(errors="ignore")
     except OSError:
         host = "unknown-host"
-    return f"{host} pid {pid}".encode()
+    return f"{host} pid {os.getpid()}".encode()
 
 
 def _check_limit(limit: int | None, shared: bool, key_count: int) -> int:
@@ -160,11 +158,6 @@ class Terms(NamedTuple):
     @property
     def key(self) -> bytes:
         return self.keys[0]
-
-    def sent_label(self) -> bytes:
-        if self.label is not None:
-            return self.label
-        return b"" if self.auto_renew is False else _default_label(os.getpid())
 
     @classmethod
     def check(
