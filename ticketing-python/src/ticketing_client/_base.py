@@ -448,7 +448,7 @@ class BaseTicket(Handle):
 
     def _begin_work(self, owner: object) -> None:
         """Starts the work budget of a scoped call. Raises `LockLost` instead if the work would be signalled already."""
-        self._enter(owner)
+        self._enter(owner, None)
         self._hold.budget_until = now() + self._hold.terms.budget
         self._check_signal()
         self._has_begun = True
