@@ -11,7 +11,7 @@ use std::time::Duration;
 use openraft::async_runtime::watch::WatchReceiver as _;
 use ticketing_proto::key::KeyRef;
 use ticketing_proto::lock::{self, Checkpoints};
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use super::context::NodeContext;
 use crate::peer::{Link, Request, Response, seed_page};
@@ -53,6 +53,12 @@ impl NodeContext {
         self.wait_until_applied(term).await?;
         if self.state.has_epoch() {
             return Ok(());
+        }
+        // A request for a page has no time limit, so the leader could resign before it had named the member.
+        for (id, link) in self.links() {
+            let probe = timeout(self.query_timeout(), link.call(Request::Report)).await;
+            let answer = probe.map_err(|_| format!("node {id} does not answer"))?;
+            answer.map_err(|why| format!("node {id}: {why}"))?;
         }
         self.commit_seed(term, None).await?;
         for (id, link) in self.links() {

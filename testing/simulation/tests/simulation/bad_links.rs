@@ -175,11 +175,12 @@ fn a_successor_that_gets_the_bad_link_is_replaced_too() {
 
 #[test]
 fn a_bad_node_that_gets_the_role_back_is_replaced_again() {
-    let mut faults = lossy_node(BAD, 1, 40, END);
-    // A transfer to that node often fails.
-    faults.extend([28_000, 31_000].map(|at| (ms(at), Fault::Transfer { to: 1 })));
+    // A transfer often fails on a lossy link, so the loss pauses for it.
+    let mut faults = lossy_node(BAD, 1, 40, ms(12_000));
+    faults.push((ms(30_000), Fault::Transfer { to: 1 }));
+    faults.extend(lossy_node(ms(31_000), 1, 40, END));
     let report = assert_replaced(&plan(faults), ms(45_000));
-    let is_back = |&(at, id): &(Duration, u64)| at > ms(28_000) && id == 1;
+    let is_back = |&(at, id): &(Duration, u64)| at > ms(30_000) && id == 1;
     assert!(report.leaders.iter().any(is_back), "{:?}", report.leaders);
 }
 

@@ -148,7 +148,11 @@ const CLUSTER: &[Mutant] = &[
     mutant(
         "the voters keep appending a suspect's entries during an election",
         "bad_links::a_leader_that_keeps_appending_is_replaced_by_the_first_campaign",
-        &[edit("peer/suspicion.rs", "&& now < until", "&& now < until && !PLANTED")],
+        &[edit(
+            "peer/suspicion.rs",
+            "self.term.held_until.filter(|&until| ",
+            "self.term.held_until.filter(|&until| !PLANTED && ",
+        )],
     ),
     mutant(
         "a follower with a hung disk suspects the leader",

@@ -73,10 +73,10 @@ fn a_mark_becomes_stale_exactly_when_an_id_finished_since_is_forgotten() {
     }
     assert!(node.locks.horizon().floor <= mark);
     assert_eq!(node.acquire(copy(1, &["k"])), Some(Status::Finished), "the second cancel counts");
+    // A cancel is also kept durably, until it is old.
+    node.pass(secs(3600));
     node.cancel(u64::MAX);
     assert!(node.locks.horizon().floor > mark);
-    // A cancel is also kept durably, for a minute.
-    node.pass(secs(61));
     granted(node.acquire(copy(1, &["k"])));
     assert_eq!(node.acquire(copy(2, &["k"])), Some(Status::Finished));
 }
