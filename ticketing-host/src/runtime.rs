@@ -7,6 +7,7 @@ mod alarm;
 mod blocking;
 #[cfg(all(test, loom))]
 pub(crate) mod models;
+mod polled;
 mod signal;
 mod task;
 
@@ -22,6 +23,7 @@ use socket2::SockRef;
 
 pub(crate) use alarm::Alarm;
 pub(crate) use blocking::Threads;
+pub(crate) use polled::Polled;
 pub(crate) use signal::Signal;
 pub(crate) use task::Task;
 
@@ -44,7 +46,8 @@ pub trait Runtime: fmt::Debug + Copy + Send + Sync + 'static {
     fn spawn(task: impl Future<Output = ()> + Send + 'static);
 
     /// Returns a spawner for the current runtime, if a task that blocks its worker can stall other tasks while other
-    /// workers are idle. A client then keeps moving its driver to a new task while it renews a lock.
+    /// workers are idle. A client that renews a lock then moves its stalled driver to a new task, so that the calls on
+    /// those workers continue. Renewal does not depend on this.
     #[must_use]
     fn spawner() -> Option<Spawner> {
         None

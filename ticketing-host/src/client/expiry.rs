@@ -4,9 +4,10 @@
 //! certificate verifier. Tickets can also outlive it. The leases therefore have their own mutex, and their watchers
 //! a timer thread. The driver fires the same timers, in case that thread cannot start.
 //!
-//! The thread also starts the driver's [handovers](super::handover).
+//! The thread also [probes](super::task) the driver's task.
 
 use std::io;
+use std::ops::ControlFlow::{self, Break, Continue};
 use std::sync::{Arc, PoisonError};
 use std::task::{Context, Poll, Waker};
 use std::thread::{self, Thread};
@@ -15,7 +16,7 @@ use ticketing_proto::client::Loss;
 use ticketing_proto::time::Instant;
 
 use super::leases::{Leases, Notice};
-use super::watchers::WatcherId;
+use super::watchers::{TicketId, WatcherId};
 use crate::clock::{self, LONGEST_SLEEP};
 use crate::sync::{Mutex, MutexGuard};
 
@@ -82,16 +83,34 @@ impl Expiry {
     pub(super) fn poll(
         self: &Arc<Self>,
         cx: &Context<'_>,
-        watcher: WatcherId,
+        (ticket, number): (TicketId, u64),
         notice: Notice,
     ) -> io::Result<Poll<Option<Loss>>> {
+        self.poll_until(cx, (Some(ticket), number), |leases, now| {
+            let Some(lease) = leases.get(ticket) else { return Break(None) };
+            match lease.reason(now, notice) {
+                None if lease.is_watchable(notice) => Continue(lease.deadline(notice)),
+                reason => Break(reason),
+            }
+        })
+    }
+
+    /// Returns the result of `check`, or registers `watcher` for the deadline that `check` returns in its place.
+    ///
+    /// # Errors
+    /// Fails like [`poll`](Self::poll).
+    pub(super) fn poll_until<T>(
+        self: &Arc<Self>,
+        cx: &Context<'_>,
+        watcher: WatcherId,
+        check: impl FnOnce(&Leases, Instant) -> ControlFlow<T, Instant>,
+    ) -> io::Result<Poll<T>> {
         let waker = cx.waker().clone();
         let mut state = self.lock();
-        let Some(lease) = state.leases.get(watcher.0) else { return Ok(Poll::Ready(None)) };
-        if let Some(reason) = lease.reason(clock::now(), notice) {
-            return Ok(Poll::Ready(Some(reason)));
-        }
-        let deadline = lease.deadline(notice);
+        let deadline = match check(&state.leases, clock::now()) {
+            Break(result) => return Ok(Poll::Ready(result)),
+            Continue(deadline) => deadline,
+        };
         let previous = state.leases.watchers.insert(watcher, deadline, waker);
         let needs_thread = state.timer.arm(deadline);
         drop(state);
@@ -102,13 +121,13 @@ impl Expiry {
         Ok(Poll::Pending)
     }
 
-    /// Makes the thread start the driver's next handover, if it has one.
+    /// Makes the thread start the driver's next probe, if it has one.
     ///
     /// # Errors
     /// Fails if the thread cannot start.
-    pub(super) fn arm_handover(self: &Arc<Self>) -> io::Result<()> {
+    pub(super) fn arm_probe(self: &Arc<Self>) -> io::Result<()> {
         let mut state = self.lock();
-        let Some(deadline) = state.leases.handovers.next_deadline() else { return Ok(()) };
+        let Some(deadline) = state.leases.probes.next_deadline() else { return Ok(()) };
         let needs_thread = state.timer.arm(deadline);
         drop(state);
         if needs_thread { self.start_timer() } else { Ok(()) }
@@ -131,9 +150,9 @@ impl Expiry {
             let mut state = self.lock();
             let now = clock::now();
             state.leases.watchers.take_due(now, &mut woken);
-            let driver = state.leases.handovers.take_due(now);
-            let next_handover = state.leases.handovers.next_deadline();
-            let next = state.leases.watchers.next_deadline().into_iter().chain(next_handover).min();
+            let driver = state.leases.probes.take_due(now);
+            let next_probe = state.leases.probes.next_deadline();
+            let next = state.leases.watchers.next_deadline().into_iter().chain(next_probe).min();
             if next.is_none() && woken.is_empty() && has_slept {
                 state.timer = Timer::Stopped;
                 return;
@@ -145,7 +164,7 @@ impl Expiry {
             drop(state);
             woken.into_iter().for_each(Waker::wake);
             if let Some(driver) = driver {
-                driver.hand_over();
+                driver.probe();
             }
             thread::park_timeout(until.saturating_since(clock::now()));
             has_slept = true;

@@ -21,17 +21,18 @@ use ticketing_proto::time::Instant;
 use ticketing_proto::tls::ClientTls;
 use ticketing_proto::wire::auth::Secret;
 
-use super::addresses::split_addresses;
+use super::addresses::{Addresses, split_addresses};
 use super::call::Call;
 use super::connect::{Resolver, TcpConnector, blocking_resolver};
 use super::driver::Driver;
 use super::environment::{Inherited, config_from_env};
-use super::handover::MovableDriver;
 use super::key_watch::KeyWatch;
 use super::label;
 use super::reload::SecretLoader;
 use super::shared::{Handle, Shared};
+use super::standby::Standby;
 use super::start::{start, start_extended};
+use super::task::Owner as TaskOwner;
 use super::ticket::{Acquiring, Releasing};
 use super::watch::{ClientClosed, ended, ready};
 use crate::names::look_up;
@@ -55,7 +56,7 @@ use crate::runtime::Runtime;
 /// Clients and tickets do not survive `fork`. Create one client per process.
 #[derive(Clone)]
 pub struct Client {
-    handle: Arc<Handle>,
+    pub(super) handle: Arc<Handle>,
     default_label: Label,
 }
 
@@ -100,7 +101,8 @@ impl Client {
 
     /// Acquires up to 16 keys, all or none, with options such as a label or automatic renewal.
     ///
-    /// Automatic renewal runs on the runtime that built the client, and needs an idle worker there.
+    /// Automatic renewal continues while the runtime is blocked, so limit work that can hang with
+    /// [`max_hold`](LockOptions::max_hold).
     ///
     /// # Errors
     /// Fails like [`acquire`](Self::acquire). If the call needs the extended protocol and the server does not
@@ -278,6 +280,7 @@ pub struct ClientBuilder<R> {
     resolver: Option<Resolver>,
     base_protocol: bool,
     expects_secret: bool,
+    has_standby: bool,
     inherited: Inherited,
     runtime: PhantomData<fn() -> R>,
 }
@@ -295,6 +298,7 @@ impl<R: Runtime> ClientBuilder<R> {
             resolver: None,
             base_protocol: false,
             expects_secret: false,
+            has_standby: true,
             inherited: Inherited::default(),
             runtime: PhantomData,
         }
@@ -359,6 +363,13 @@ impl<R: Runtime> ClientBuilder<R> {
         self
     }
 
+    /// Renews only while the runtime runs the client's task, for a holder whose locks must expire if it hangs.
+    #[doc(hidden)]
+    pub const fn without_standby(mut self) -> Self {
+        self.has_standby = false;
+        self
+    }
+
     /// Sets the shared secret for authentication. The default is empty (`AU-2`).
     ///
     /// It replaces the secret [from the environment](Self::from_env), whose file is then never read again.
@@ -416,7 +427,7 @@ impl<R: Runtime> ClientBuilder<R> {
     ///
     /// The client calls `resolver` with `host:port` for every connection attempt and tries the results in
     /// turn. Each address has 3 s to connect. The whole attempt, including the lookup, is abandoned after 10
-    /// s (`CC-4`).
+    /// s (`CC-4`). While the runtime is blocked, renewals use the latest results, without a new call.
     pub fn resolver<L>(mut self, resolver: impl Fn(&str) -> L + Send + Sync + 'static) -> Self
     where
         L: Future<Output = io::Result<Vec<SocketAddr>>> + Send + 'static,
@@ -441,7 +452,7 @@ impl<R: Runtime> ClientBuilder<R> {
             first_owner: self.first_owner,
             ..BrokerConfig::new(self.addresses.iter().cloned(), 0)
         };
-        let shared = if self.base_protocol { start(config) } else { start_extended(config) }?;
+        let shared = if self.base_protocol { start(config.clone()) } else { start_extended(config.clone()) }?;
         if !self.base_protocol {
             shared.call(|broker, _| broker.excuse_pauses());
         }
@@ -451,12 +462,16 @@ impl<R: Runtime> ClientBuilder<R> {
         if let Some(loader) = self.secret_loader.or(self.inherited.secret_loader) {
             shared.set_secret_loader(loader);
         }
+        let has_custom_resolver = self.resolver.is_some();
         let resolver = self.resolver.unwrap_or_else(|| blocking_resolver(&self.addresses, look_up));
         let connector = TcpConnector::<R>(resolver, PhantomData);
-        let driver = Driver::<R, _>::new(Arc::clone(&shared), self.addresses, connector).run();
-        if let Some(spawner) = R::spawner() {
-            let driver = MovableDriver::spawn(Box::pin(driver), spawner);
-            shared.expiry.update(|leases, _| leases.handovers.driver = driver);
+        let addresses = Addresses::new(self.addresses);
+        let driver = Driver::<R, _>::new(Arc::clone(&shared), addresses.clone(), connector).run();
+        if self.has_standby {
+            let standby = Standby::new(Arc::clone(&shared), config, addresses, has_custom_resolver);
+            let task = TaskOwner::first(Box::pin(driver), R::spawner(), Box::new(move || standby.handle_stall()));
+            shared.expiry.update(|leases, _| leases.probes.driver = task.probed());
+            R::spawn(task);
         } else {
             R::spawn(driver);
         }

@@ -12,7 +12,7 @@ use ticketing_proto::id::Token;
 use ticketing_proto::key::Key;
 use ticketing_proto::time::Instant;
 
-use super::handover::Handovers;
+use super::probes::Probes;
 use super::wakers::is_sparse;
 use super::watchers::{TicketId, Watchers};
 
@@ -26,6 +26,15 @@ pub(super) enum Notice {
     Loss,
     /// The signal to a scoped call's work: a loss, or the start of the grace.
     Signal,
+    /// The same signal to a guard, which can outlive the ticket.
+    Guard,
+}
+
+/// What happens to the hold of a ticket that has ended.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Ending {
+    Release,
+    Detach,
 }
 
 #[derive(Debug)]
@@ -35,10 +44,13 @@ pub(super) struct Lease {
     set: KeySet,
     pub(super) expires_at: Instant,
     loss: Option<Loss>,
-    /// Whether [`Leases::handovers`] counts this ticket.
+    /// Whether [`Leases::probes`] counts this ticket.
     is_renewing: bool,
     pub(super) renewal_error: Option<CallError>,
     pub(super) deadlines: Deadlines,
+    pub(super) guards: usize,
+    /// Set if the ticket has ended, and only guards keep the hold.
+    deferred: Option<Ending>,
 }
 
 impl Lease {
@@ -51,13 +63,18 @@ impl Lease {
     pub(super) fn deadline(&self, notice: Notice) -> Instant {
         match notice {
             Notice::Loss => self.expires_at,
-            Notice::Signal => self.deadlines.signal_at().unwrap_or(self.expires_at),
+            Notice::Signal | Notice::Guard => self.deadlines.signal_at().unwrap_or(self.expires_at),
         }
     }
 
     /// Returns the reason for `notice`, once it is due.
     pub(super) fn reason(&self, now: Instant, notice: Notice) -> Option<Loss> {
         self.loss(now).or_else(|| (now >= self.deadline(notice)).then_some(Loss::Expired))
+    }
+
+    /// Returns whether `notice` can still come. The ticket's own watchers end with the ticket.
+    pub(super) const fn is_watchable(&self, notice: Notice) -> bool {
+        self.deferred.is_none() || matches!(notice, Notice::Guard)
     }
 
     fn is_scoped(&self) -> bool {
@@ -75,14 +92,14 @@ pub(super) struct Leases {
     table: HashTable<Lease>,
     hasher: RandomState,
     pub(super) watchers: Watchers,
-    pub(super) handovers: Handovers,
+    pub(super) probes: Probes,
     /// The wakers to call once no mutex is locked.
     pub(super) woken: Vec<Waker>,
-    is_closed: bool,
+    pub(super) is_closed: bool,
 }
 
 impl Leases {
-    /// Adds a ticket. Returns whether the expiry thread must be armed for a handover.
+    /// Adds a ticket. Returns whether the expiry thread must be armed for a probe.
     pub(super) fn insert(&mut self, now: Instant, id: AcquireId, issued: &Issued, set: KeySet) -> bool {
         let Issued { ref grant, deadlines, renewed_lease, .. } = *issued;
         let lease = Lease {
@@ -94,10 +111,12 @@ impl Leases {
             is_renewing: renewed_lease.is_some(),
             renewal_error: None,
             deadlines,
+            guards: 0,
+            deferred: None,
         };
         let hash = |lease: &Lease| self.hasher.hash_one(lease.id.0);
         self.table.insert_unique(hash(&lease), lease, hash);
-        let needs_timer = renewed_lease.is_some_and(|lease| self.handovers.add_ticket(now, lease));
+        let needs_timer = renewed_lease.is_some_and(|lease| self.probes.add_ticket(now, lease));
         if self.is_closed && deadlines.signal_at().is_some() {
             self.lose(now, (grant.token, id), Loss::Closed);
         }
@@ -112,26 +131,49 @@ impl Leases {
         self.table.find_mut(self.hasher.hash_one(id.0), |lease| lease.id == id)
     }
 
-    /// Forgets a ticket, and returns whether it was lost.
-    pub(super) fn remove(&mut self, now: Instant, id: TicketId) -> bool {
-        self.watchers.take_ticket(id, &mut self.woken);
+    /// Forgets a ticket, and returns whether it was lost. Returns `None` if it has guards, the last of which then gets
+    /// `ending`.
+    pub(super) fn remove(&mut self, now: Instant, id: TicketId, ending: Ending) -> Option<bool> {
+        self.watchers.take_ticket(Some(id), &mut self.woken);
         if is_sparse(self.table.len(), self.table.capacity()) {
             self.table.shrink_to(2 * self.table.len(), |lease| self.hasher.hash_one(lease.id.0));
         }
         let entry = self.table.find_entry(self.hasher.hash_one(id.0), |lease| lease.id == id);
-        let Ok(entry) = entry else { return false };
+        let Ok(mut entry) = entry else { return Some(false) };
+        if entry.get().guards > 0 {
+            entry.get_mut().deferred = Some(ending);
+            return None;
+        }
         let (lease, _) = entry.remove();
         if lease.is_renewing {
-            self.handovers.remove_ticket();
+            self.probes.remove_ticket();
         }
-        lease.loss(now).is_some()
+        Some(lease.loss(now).is_some())
     }
 
-    /// Applies a confirmed renewal. Returns the ticket's key if that came too late, because a loss is final.
+    pub(super) fn add_guard(&mut self, id: TicketId) {
+        if let Some(lease) = self.get_mut(id) {
+            lease.guards += 1;
+        }
+    }
+
+    /// Returns what the caller must do with the hold, if only this guard has kept it.
+    pub(super) fn remove_guard(&mut self, now: Instant, id: TicketId) -> Option<Ending> {
+        let lease = self.get_mut(id)?;
+        lease.guards -= 1;
+        let ending = lease.deferred?;
+        self.remove(now, id, ending).map(|_| ending)
+    }
+
+    /// Applies a confirmed renewal. Returns the ticket's key if that came too late, because a loss is final. For guards
+    /// alone, so is the start of the grace: a stored guard would otherwise renew a lock that it shows as lost.
     pub(super) fn extend(&mut self, now: Instant, id: TicketId, until: Instant) -> Result<(), Key> {
         let Some(lease) = self.get_mut(id) else { return Ok(()) };
-        if lease.loss(now).is_some() {
-            return Err(lease.key.clone());
+        let notice = if lease.deferred.is_some() { Notice::Guard } else { Notice::Loss };
+        if let Some(reason) = lease.reason(now, notice) {
+            let key = lease.key.clone();
+            self.lose(now, id, reason);
+            return Err(key);
         }
         lease.expires_at = until;
         lease.renewal_error = None;
@@ -152,9 +194,9 @@ impl Leases {
             lease.loss.get_or_insert(reason);
             lease.expires_at = lease.expires_at.min(now);
             if mem::take(&mut lease.is_renewing) {
-                self.handovers.remove_ticket();
+                self.probes.remove_ticket();
             }
-            self.watchers.take_ticket(id, &mut self.woken);
+            self.watchers.take_ticket(Some(id), &mut self.woken);
         }
     }
 
@@ -171,6 +213,7 @@ impl Leases {
     /// Ends the scoped tickets, so that their work stops while a release can still be sent.
     pub(super) fn close(&mut self, now: Instant) {
         self.is_closed = true;
+        self.watchers.take_ticket(None, &mut self.woken);
         let scoped = self.table.iter().filter(|lease| lease.is_scoped() && lease.loss(now).is_none());
         let tickets: Vec<_> = scoped.map(|lease| lease.id).collect();
         for ticket in tickets {

@@ -9,7 +9,7 @@ use ticketing_proto::client::Loss;
 
 use super::leases::Notice;
 use super::shared::Shared;
-use super::watchers::{TicketId, WatcherId};
+use super::watchers::TicketId;
 
 /// A future that completes when a lock is lost. Created by [`Ticket::watch`](super::Ticket::watch).
 ///
@@ -18,7 +18,7 @@ use super::watchers::{TicketId, WatcherId};
 #[must_use = "await it to learn of the loss"]
 pub struct LossWatch {
     shared: Arc<Shared>,
-    id: WatcherId,
+    id: (TicketId, u64),
     notice: Notice,
 }
 
@@ -48,7 +48,8 @@ impl Clone for LossWatch {
 
 impl Drop for LossWatch {
     fn drop(&mut self) {
-        let _waker = self.shared.expiry.update(|leases, _| leases.watchers.remove(self.id));
+        let (ticket, number) = self.id;
+        let _waker = self.shared.expiry.update(|leases, _| leases.watchers.remove((Some(ticket), number)));
     }
 }
 

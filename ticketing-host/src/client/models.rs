@@ -12,11 +12,12 @@ use ticketing_proto::client::{AcquireError, AcquireOptions, BrokerConfig, Event,
 use ticketing_proto::id::Token;
 use ticketing_proto::wire::{Acquire, Decoder, FromClient, Release, Reply, Request};
 
+use super::addresses::Addresses;
 use super::connect::TcpConnector;
 use super::driver::Driver;
-use super::handover::MovableDriver;
 use super::shared::{Handle, Shared};
 use super::start::start;
+use super::task::Owner;
 use super::ticket::Acquiring;
 use super::watch::ended;
 use crate::runtime::BoxedTask;
@@ -33,7 +34,7 @@ fn driver(shared: &Arc<Shared>) -> Driver<Model, TcpConnector<Model>> {
         let address = address.parse();
         Box::pin(async move { Ok(vec![address.expect("an address")]) }) as _
     };
-    Driver::new(Arc::clone(shared), vec![ADDRESS.into()], TcpConnector(Arc::new(resolve), PhantomData))
+    Driver::new(Arc::clone(shared), Addresses::new(vec![ADDRESS.into()]), TcpConnector(Arc::new(resolve), PhantomData))
 }
 
 fn acquire(handle: &Arc<Handle>) -> Acquiring {
@@ -102,6 +103,26 @@ fn dropped_ticket_is_released_before_the_client_closes() {
 }
 
 #[test]
+fn the_last_of_a_ticket_and_its_guard_releases_the_lock() {
+    check(2, || {
+        let shared = shared();
+        let handle = Arc::new(Handle::new(Arc::clone(&shared)));
+        set_server_script(server());
+        let driver = driver(&shared);
+        let driving = spawn(|| run(driver.run()));
+        let ticket = block_on(acquire(&handle)).expect("the lock is free");
+        let guard = ticket.guard();
+        let dropping = spawn(move || drop(guard));
+        drop(ticket);
+        drop(handle);
+        // The client closes only once its ticket has been released.
+        driving.join().expect("the thread does not panic");
+        dropping.join().expect("the thread does not panic");
+        assert_eq!(shared.expiry.update(|leases, now| leases.count_valid(now)), 0);
+    });
+}
+
+#[test]
 fn dropping_the_driver_wakes_pending_futures() {
     check(3, || {
         let shared = shared();
@@ -119,14 +140,17 @@ fn dropping_the_driver_wakes_pending_futures() {
 fn two_tasks(driver: impl Future<Output = ()> + Send + 'static) -> [BoxedTask; 2] {
     let (queue, tasks) = mpsc::channel();
     let spawner = Box::new(move |task| queue.send(task).expect("the receiver is alive"));
-    MovableDriver::spawn(Box::pin(driver), spawner).upgrade().expect("a task has the driver").hand_over();
-    [(); 2].map(|()| tasks.try_recv().expect("a task is spawned"))
+    let first = Owner::first(Box::pin(driver), Some(spawner), Box::new(|| {}));
+    for _ in 0..2 {
+        first.probed().upgrade().expect("a task has the driver").probe();
+    }
+    [Box::pin(first), tasks.try_recv().expect("a successor is spawned")]
 }
 
-/// The handover can come before, between, during or after the driver's polls. The close must wake the task that owns
+/// The takeover can come before, between, during or after the driver's polls. The close must wake the task that owns
 /// the driver by then, and both tasks must exit.
 #[test]
-fn a_handover_loses_no_wakeup() {
+fn a_takeover_loses_no_wakeup() {
     check(2, || {
         let shared = shared();
         let handle = Handle::new(Arc::clone(&shared));
@@ -158,7 +182,7 @@ fn a_successor_runs_the_driver_of_a_stalled_task() {
 }
 
 #[test]
-fn a_shutdown_during_a_handover_drops_the_driver() {
+fn a_shutdown_during_a_takeover_drops_the_driver() {
     check(3, || {
         let shared = shared();
         let handle = Arc::new(Handle::new(Arc::clone(&shared)));

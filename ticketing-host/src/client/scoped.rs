@@ -25,6 +25,7 @@ use crate::clock;
 /// The reason that is recorded for work that was told to stop, or whose call was dropped.
 pub(super) const STOPPED: &str = "stopped";
 pub(super) const PANIC: &str = "panic";
+const GUARDED: &str = "unfinished work";
 
 /// A panic of the work, until it is reported. The mutex keeps the future of a scoped call `Sync`.
 pub(super) struct Panic(Mutex<Box<dyn Any + Send>>);
@@ -191,6 +192,7 @@ impl Scoped<'_> {
         let (_, validity) = self.ticket.validity();
         self.scope.handle_input(ended_at, validity);
         let end = match &result {
+            Ok(Some(Ok(_))) if self.job.is_some() && self.ticket.has_guards() => Err(GUARDED),
             Ok(Some(Ok(_))) => Ok(()),
             Ok(Some(Err(_))) => Err(any::type_name::<E>()),
             Ok(None) => Err(STOPPED),

@@ -17,7 +17,7 @@ use ticketing_proto::key::Key;
 use ticketing_proto::time::Instant;
 
 use super::call::Call;
-use super::leases::{KeySet, Lease, Notice};
+use super::leases::{Ending, KeySet, Lease, Notice};
 use super::loss::LossWatch;
 use super::shared::Handle;
 use super::wakers::Wait;
@@ -34,8 +34,8 @@ use crate::clock;
 /// `let _ = …` and `.is_ok()` drop the ticket immediately, without a compiler warning.
 #[must_use = "dropping a ticket releases the lock"]
 pub struct Ticket {
-    handle: Arc<Handle>,
-    id: TicketId,
+    pub(super) handle: Arc<Handle>,
+    pub(super) id: TicketId,
     grant: Grant,
     slot: u16,
     /// The broker forgets the request ID at a loss, but the server's hold can outlast that and accept a job's failure.
@@ -164,7 +164,8 @@ impl Ticket {
         })
     }
 
-    /// Returns a second handle that does not release the lock when dropped. It must not outlive this ticket.
+    /// Returns a second handle that does not release the lock when dropped. It must not outlive this ticket,
+    /// unless a guard does.
     pub(super) fn alias(&self) -> Self {
         Self {
             handle: Arc::clone(&self.handle),
@@ -174,6 +175,10 @@ impl Ticket {
             lacks_jobs: AtomicBool::new(false),
             ..*self
         }
+    }
+
+    pub(super) fn has_guards(&self) -> bool {
+        self.with_lease(|lease, _| lease.guards > 0)
     }
 
     /// Marks the ticket as lost.
@@ -259,35 +264,54 @@ impl Ticket {
     /// Gives up the ticket without releasing the lock, and stops automatic renewal.
     ///
     /// Another process can then renew or release the lock with its key, token and
-    /// [`request_id`](Self::request_id). Otherwise the lock expires with its lease.
+    /// [`request_id`](Self::request_id). Otherwise the lock expires with its lease. If the ticket has
+    /// [guards](Self::guard), renewal stops with the last of them.
     pub fn detach(mut self) {
-        self.end(Broker::detach);
+        self.end(Ending::Detach, Broker::detach);
     }
 
     /// Removes the lease and calls `end` on the broker, atomically. Also returns whether the lock was lost.
-    fn end<R>(&mut self, end: impl FnOnce(&mut Broker, Instant, &Key, Token) -> R) -> (R, bool) {
+    ///
+    /// Returns `None` if that is left to the last guard.
+    fn end<R>(
+        &mut self,
+        ending: Ending,
+        end: impl FnOnce(&mut Broker, Instant, &Key, Token) -> R,
+    ) -> Option<(R, bool)> {
         self.is_released = true;
         self.handle.with_leases(|broker, leases, now| {
-            let was_lost = leases.remove(now, self.id);
-            (end(broker, now, &self.grant.key, self.grant.token), was_lost)
+            let was_lost = leases.remove(now, self.id, ending)?;
+            Some((end(broker, now, &self.grant.key, self.grant.token), was_lost))
         })
+    }
+
+    /// Ends one guard, and with the last one a hold whose ticket has ended.
+    pub(super) fn end_guard(&self) {
+        let Grant { key, token, .. } = &self.grant;
+        self.handle.with_leases(|broker, leases, now| match leases.remove_guard(now, self.id) {
+            Some(Ending::Release) => broker.discard(now, key.clone(), *token),
+            Some(Ending::Detach) => _ = broker.detach(now, key, *token),
+            None => {}
+        });
     }
 
     /// Releases the lock. The release starts with this call, even if the future is never polled.
     ///
     /// # Errors
     /// Fails with [`ReleaseError::Unconfirmed`] after 5 s without a response (`CR-1`). The lock may then stay
-    /// held until its lease expires.
+    /// held until its lease expires. Fails with [`ReleaseError::Guarded`] if the ticket has [guards](Self::guard), the
+    /// last of which then releases the lock.
     pub fn release(mut self) -> Releasing {
-        let (id, was_lost) = self.end(Broker::release);
-        Releasing { id: Some(id), was_lost, handle: Arc::clone(&self.handle) }
+        let ended = self.end(Ending::Release, Broker::release);
+        let state = ended.map_or(Release::Guarded, |(id, was_lost)| Release::Sent { id, was_lost });
+        Releasing { handle: Arc::clone(&self.handle), state }
     }
 }
 
 impl Drop for Ticket {
     fn drop(&mut self) {
         if !self.is_released {
-            self.end(|broker, now, key, token| broker.discard(now, key.clone(), token));
+            self.end(Ending::Release, |broker, now, key, token| broker.discard(now, key.clone(), token));
         }
     }
 }
@@ -376,8 +400,14 @@ impl fmt::Debug for Acquiring {
 #[must_use = "check the result to know whether the release was confirmed"]
 pub struct Releasing {
     handle: Arc<Handle>,
-    id: Option<ReleaseId>,
-    was_lost: bool,
+    state: Release,
+}
+
+#[derive(Clone, Copy)]
+enum Release {
+    Sent { id: ReleaseId, was_lost: bool },
+    Guarded,
+    Done,
 }
 
 impl Releasing {
@@ -386,7 +416,7 @@ impl Releasing {
             leases.release(now, key, token);
             broker.release(now, key, token)
         });
-        Self { handle: Arc::clone(handle), id: Some(id), was_lost: false }
+        Self { handle: Arc::clone(handle), state: Release::Sent { id, was_lost: false } }
     }
 }
 
@@ -396,19 +426,23 @@ impl Future for Releasing {
     /// # Panics
     /// Panics if polled after completion.
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        let id = self.id.expect("release polled after completion");
-        let outcome = self.handle.poll_release(cx, id);
-        if outcome.is_ready() {
-            self.id = None;
-        }
-        // After a loss, an unanswered attempt is no sign of success.
-        outcome.map_ok(|it| if self.was_lost && it == Released::Over { Released::NotHeld } else { it })
+        let outcome = match self.state {
+            Release::Sent { id, was_lost } => {
+                let outcome = ready!(self.handle.poll_release(cx, id));
+                // After a loss, an unanswered attempt is no sign of success.
+                outcome.map(|it| if was_lost && it == Released::Over { Released::NotHeld } else { it })
+            }
+            Release::Guarded => Err(ReleaseError::Guarded),
+            Release::Done => panic!("release polled after completion"),
+        };
+        self.state = Release::Done;
+        Poll::Ready(outcome)
     }
 }
 
 impl Drop for Releasing {
     fn drop(&mut self) {
-        if let Some(id) = self.id {
+        if let Release::Sent { id, .. } = self.state {
             self.handle.cancel_wait(Wait::Release(id));
         }
     }

@@ -1,9 +1,12 @@
 //! Limits the rate of a client's warnings.
 
-use std::sync::{Mutex, PoisonError};
+use std::io;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::{Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
 use ticketing_proto::time::Instant;
+use tracing::warn;
 
 use crate::clock;
 
@@ -26,6 +29,28 @@ impl Limit {
     }
 }
 
+/// The one warning about a thread that renewal needs, and that cannot start.
+#[derive(Default, Debug)]
+pub(super) struct ThreadFailure {
+    error: OnceLock<io::Error>,
+    is_logged: AtomicBool,
+}
+
+impl ThreadFailure {
+    /// Keeps the first `error` for [`log`](Self::log). Does not run the application's logger.
+    pub(super) fn queue(&self, error: io::Error) {
+        _ = self.error.set(error);
+    }
+
+    pub(super) fn log(&self) {
+        if let Some(error) = self.error.get()
+            && !self.is_logged.swap(true, Relaxed)
+        {
+            warn!(%error, "work that blocks the runtime can stop the renewals, and cost a lock");
+        }
+    }
+}
+
 #[derive(Default, Debug)]
 pub(super) struct Warnings {
     /// The number of handshakes so far, and the first failure since the last of them.
@@ -34,7 +59,9 @@ pub(super) struct Warnings {
     pub(super) rejection: Limit,
     pub(super) renewal: Limit,
     pub(super) reload: Limit,
-    pub(super) handover: Limit,
+    pub(super) lost_term: Limit,
+    pub(super) campaign: Limit,
+    pub(super) thread: ThreadFailure,
 }
 
 impl Warnings {

@@ -10,8 +10,8 @@ use ticketing_proto::time::Instant;
 /// Identifies a ticket. The token alone does not, because a restarted server can repeat it.
 pub(super) type TicketId = (Token, AcquireId);
 
-/// A ticket, and a number from [`Watchers::next_number`].
-pub(super) type WatcherId = (TicketId, u64);
+/// A ticket, or `None` for a pause, and a number from [`Watchers::next_number`].
+pub(super) type WatcherId = (Option<TicketId>, u64);
 
 /// A watcher is woken at the deadline that it last saw. After a renewal, it then registers the later one.
 #[derive(Default, Debug)]
@@ -41,8 +41,8 @@ impl Watchers {
         Some(waker)
     }
 
-    /// Moves the wakers that wait for `ticket` to `woken`.
-    pub(super) fn take_ticket(&mut self, ticket: TicketId, woken: &mut Vec<Waker>) {
+    /// Moves the wakers that wait for `ticket`, or else those of the pauses, to `woken`.
+    pub(super) fn take_ticket(&mut self, ticket: Option<TicketId>, woken: &mut Vec<Waker>) {
         while !self.wakers.is_empty()
             && let Some((&id, _)) = self.wakers.range((ticket, 0)..=(ticket, u64::MAX)).next()
         {
@@ -65,7 +65,7 @@ impl Watchers {
 
     /// Returns the ticket of each watcher.
     pub(super) fn tickets(&self) -> Vec<TicketId> {
-        self.wakers.keys().map(|&(ticket, _)| ticket).collect()
+        self.wakers.keys().filter_map(|&(ticket, _)| ticket).collect()
     }
 
     pub(super) fn take_all(&mut self, woken: &mut Vec<Waker>) {

@@ -28,6 +28,30 @@ pub enum LockError<E> {
     },
 }
 
+impl<E> LockError<E> {
+    /// Returns the work's own error, if it returned one, with or without a loss.
+    ///
+    /// `E` need not implement `Error`, so `source` cannot return it. With anyhow, downcast to `LockError<E>` first.
+    #[must_use]
+    pub const fn work_error(&self) -> Option<&E> {
+        match self {
+            Self::Acquire(_) => None,
+            Self::Work(error) => Some(error),
+            Self::Lost { work_error, .. } => work_error.as_ref(),
+        }
+    }
+
+    /// Like [`work_error`](Self::work_error), by value.
+    #[must_use]
+    pub fn into_work_error(self) -> Option<E> {
+        match self {
+            Self::Acquire(_) => None,
+            Self::Work(error) => Some(error),
+            Self::Lost { work_error, .. } => work_error,
+        }
+    }
+}
+
 impl<E: fmt::Display> fmt::Display for LockError<E> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -54,8 +78,8 @@ impl Client {
     ///
     /// The work is cancelled by dropping its future: when the lock is lost, only the
     /// [grace](LockOptions::grace) remains of its validity, the client starts to close, or this call's future is
-    /// dropped. The lock is released only afterwards. Tasks that the work spawns should stop when
-    /// [`Ticket::watch`] completes, which it does when the work ends in any way.
+    /// dropped. The lock is released only afterwards. Dropping a future does not stop the tasks that it has spawned, so
+    /// give each a [`Ticket::guard`], which keeps the lock. [`Ticket::watch`] completes when the work ends in any way.
     ///
     /// A [wait](LockOptions::wait) below 5 s tries once, and then queues for the remainder.
     ///

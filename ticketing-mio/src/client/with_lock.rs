@@ -1,8 +1,9 @@
 //! Runs blocking work for as long as a lock is held.
 
+use std::fmt::Display;
 use std::time::Duration;
 
-use ticketing_host::client::internal::{watch_signal, with_lock_blocking};
+use ticketing_host::client::internal::{campaign_blocking, watch_signal, with_lock_blocking};
 use ticketing_host::client::{self as host, LockError, LossWatch};
 use ticketing_proto::client::LockOptions;
 
@@ -26,6 +27,26 @@ impl Client {
         work: impl FnOnce(&Ticket, &Stop) -> Result<T, E>,
     ) -> Result<T, LockError<E>> {
         block_on(with_lock_blocking(&self.0, keys, options, |ticket| lend(ticket, work)))
+    }
+
+    /// Runs `lead` on this thread whenever this process is the leader for `key`, until it returns before its [`Stop`]
+    /// is set. Ignores the wait in `options`.
+    ///
+    /// Each term is a call of [`with_lock`](Self::with_lock). After a loss, the candidate logs a warning and queues
+    /// again. It also retries [transient](crate::AcquireError::is_transient) errors. To end the campaign from another
+    /// thread, [close](Self::close) the client. Followers can learn the leader's [label](LockOptions::label) from
+    /// [`watch`](Self::watch).
+    ///
+    /// # Errors
+    /// Returns the error of `lead` if the lock was still held, an acquire's error that a retry would not fix, and
+    /// [`Loss::Closed`](crate::Loss::Closed) if the client is closed during a term.
+    pub fn campaign<T, E: Display>(
+        &self,
+        key: &str,
+        options: &LockOptions,
+        mut lead: impl FnMut(&Ticket, &Stop) -> Result<T, E>,
+    ) -> Result<T, LockError<E>> {
+        block_on(campaign_blocking(&self.0, key, options, |ticket| lend(ticket, &mut lead)))
     }
 }
 

@@ -19,6 +19,9 @@ mod extended;
 mod gateway;
 mod offers;
 mod sharing;
+mod standby;
+
+pub use standby::DueRenewal;
 
 /// A sans-IO client that manages all connections and pending requests.
 ///

@@ -130,7 +130,7 @@ mod ticket_map;
 mod tickets;
 mod timers;
 
-pub use broker::Broker;
+pub use broker::{Broker, DueRenewal};
 pub use config::{AcquireOptions, BrokerConfig, ConfigError, DEFAULT_MAX_IN_FLIGHT, MAX_RESPONSE_GRACE};
 #[doc(hidden)]
 pub use deadlines::Deadlines;

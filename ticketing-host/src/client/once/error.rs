@@ -88,6 +88,27 @@ pub enum OnceError<E> {
         /// The number of this call.
         number: u64,
     },
+    /// The work returned a success while a [guard](crate::client::LockGuard) of its lock was alive, so part of it may
+    /// still be running. The run counts as failed.
+    #[non_exhaustive]
+    Guarded {
+        /// The number of this call.
+        number: u64,
+    },
+}
+
+impl<E> OnceError<E> {
+    /// Returns the work's own error, if it returned one. See [`LockError::work_error`].
+    #[must_use]
+    pub const fn work_error(&self) -> Option<&E> {
+        if let Self::Lock(error) = self { error.work_error() } else { None }
+    }
+
+    /// Like [`work_error`](Self::work_error), by value.
+    #[must_use]
+    pub fn into_work_error(self) -> Option<E> {
+        if let Self::Lock(error) = self { error.into_work_error() } else { None }
+    }
 }
 
 impl<E> From<InvalidJob> for OnceError<E> {
@@ -125,6 +146,11 @@ impl<E: fmt::Display> fmt::Display for OnceError<E> {
                 f,
                 "number {number} did not run but may be recorded, so it may be skipped; check with `ticketing \
                  checkpoints list`"
+            ),
+            Self::Guarded { number } => write!(
+                f,
+                "number {number} failed, because its work returned while a guard of the lock was alive; wait for \
+                 the spawned work, and drop every guard, before the job returns"
             ),
         }
     }

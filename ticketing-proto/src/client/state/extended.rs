@@ -141,7 +141,7 @@ impl BrokerState {
             }
             match origin {
                 Origin::AutoRenewal(ticket) | Origin::ManualRenewal(ticket) => {
-                    outcome = cx.tickets.handle_renewal(now, ticket, id, outcome, cx.calls, cx.links);
+                    outcome = cx.tickets.handle_renewal(now, ticket, Some(id), outcome, cx.calls, cx.links);
                 }
                 Origin::Advance(ticket, feature) => {
                     cx.tickets.handle_advance(ticket, (id, feature), &outcome, cx.calls, cx.links);

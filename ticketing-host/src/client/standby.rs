@@ -1,0 +1,158 @@
+//! Renews a client's tickets from a temporary thread, while the runtime does not run the client's driver.
+//!
+//! The standby has its own broker and connections, so the driver never waits for its TLS handshakes or lookups. It
+//! sends only renewals. The client's own connections stay silent, so its waiters leave their queues (`XF-5`).
+//!
+//! The standby never logs, because the blocked thread may hold the lock of the log's output. A refused renewal becomes
+//! an event of the client's broker, which the driver logs when it runs again.
+
+use std::collections::BTreeMap;
+use std::future::ready;
+use std::io;
+use std::marker::PhantomData;
+use std::pin::Pin;
+use std::sync::mpsc::{self, Receiver, SyncSender, TrySendError};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::task::{Context, Poll, Waker};
+use std::time::Duration;
+
+use ticketing_proto::client::{Broker, BrokerConfig, DueRenewal};
+use ticketing_proto::id::Token;
+use ticketing_proto::time::Instant;
+
+use super::addresses::Addresses;
+use super::call::Call;
+use super::connect::{Resolver, TcpConnector, blocking_resolver};
+use super::driver::Driver;
+use super::probes::LONGEST_INTERVAL;
+use super::shared::{Handle, Shared};
+use super::start::start_extended;
+use super::transport::{Connecting, Connector};
+use crate::names::{Turns, look_up};
+use crate::runtime::{BoxedTask, Polled};
+use crate::{clock, thread};
+
+/// The time between two turns while a renewal is unanswered.
+const TICK: Duration = Duration::from_millis(5);
+/// How long the thread outlives the last stall.
+const LINGER: Duration = LONGEST_INTERVAL.saturating_mul(4);
+
+/// What the thread needs to reach the client's servers.
+pub(super) struct Standby {
+    client: Arc<Shared>,
+    config: BrokerConfig,
+    /// Shared with the driver, so that the addresses of its last lookups are known.
+    addresses: Addresses,
+    resolver: Resolver,
+    /// Tells the latest thread of each stall.
+    stalls: Mutex<Option<SyncSender<()>>>,
+}
+
+impl Standby {
+    pub(super) fn new(
+        client: Arc<Shared>,
+        config: BrokerConfig,
+        addresses: Addresses,
+        has_custom_resolver: bool,
+    ) -> Arc<Self> {
+        // A custom resolver may need the blocked runtime. A failed lookup falls back to the known addresses.
+        let resolver: Resolver = if has_custom_resolver {
+            Arc::new(|_| Box::pin(ready(Err(io::ErrorKind::Unsupported.into()))))
+        } else {
+            blocking_resolver(&config.addresses, look_up)
+        };
+        Arc::new(Self { client, config, addresses, resolver, stalls: Mutex::default() })
+    }
+
+    /// Makes the thread send the renewals that are due, and starts it if necessary.
+    pub(super) fn handle_stall(self: &Arc<Self>) {
+        let mut stalls = self.stalls.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(Ok(()) | Err(TrySendError::Full(()))) = stalls.as_ref().map(|it| it.try_send(())) {
+            return;
+        }
+        let (sender, receiver) = mpsc::sync_channel(1);
+        _ = sender.try_send(());
+        *stalls = Some(sender);
+        let standby = Arc::clone(self);
+        if let Err(error) = thread::spawn("ticketing-standby", move || standby.run(&receiver)) {
+            self.client.warnings.thread.queue(error);
+        }
+    }
+
+    fn run(&self, stalls: &Receiver<()>) {
+        let mut session: Option<Session> = None;
+        loop {
+            let is_busy = session.as_ref().is_some_and(|session| !session.renewals.is_empty());
+            let is_stalled = stalls.recv_timeout(if is_busy { TICK } else { LINGER }).is_ok();
+            if is_stalled {
+                for due in self.client.look(|broker| broker.due_renewals(clock::now())) {
+                    session.get_or_insert_with(|| self.connect()).renew(due);
+                }
+            } else if !is_busy {
+                return;
+            }
+            if let Some(session) = &mut session {
+                session.turn(&self.client);
+            }
+        }
+    }
+
+    fn connect(&self) -> Session {
+        let secret = self.client.look(|broker| broker.secret().clone());
+        let config = BrokerConfig { secret, ..self.config.clone() };
+        let shared = start_extended(config).expect("the client has the same configuration");
+        if let Some(loader) = self.client.secret_loader() {
+            shared.set_secret_loader(loader.clone());
+        }
+        shared.register_driver(Waker::noop().clone());
+        let connector = Unlogged(TcpConnector(Arc::clone(&self.resolver), PhantomData));
+        let driver = Driver::<Polled, _>::new(Arc::clone(&shared), self.addresses.clone(), connector);
+        Session { renewals: BTreeMap::new(), handle: Arc::new(Handle::new(shared)), driver: Box::pin(driver.run()) }
+    }
+}
+
+/// The standby's own client.
+struct Session {
+    renewals: BTreeMap<Token, (DueRenewal, Call<Instant>)>,
+    handle: Arc<Handle>,
+    /// Runs until `handle` is dropped.
+    driver: BoxedTask,
+}
+
+impl Session {
+    /// Starts a renewal, unless the ticket has an unanswered one.
+    fn renew(&mut self, due: DueRenewal) {
+        self.renewals.entry(due.token).or_insert_with(|| {
+            let call = Call::begin(&self.handle, Broker::claim_renew, |broker, now| {
+                broker.renew_by_id(now, &due.key, due.token, due.request, due.lease)
+            });
+            (due, call)
+        });
+    }
+
+    /// Reads and writes what the sockets allow, and passes the results to `client`.
+    fn turn(&mut self, client: &Shared) {
+        let cx = &mut Context::from_waker(Waker::noop());
+        // The driver yields once between its reads and its writes.
+        for _ in 0..2 {
+            _ = self.driver.as_mut().poll(cx);
+        }
+        self.renewals.retain(|_, (due, call)| {
+            let Poll::Ready(result) = Pin::new(call).poll(cx) else { return true };
+            client.call(|broker, now| broker.handle_due_renewal(now, due, result));
+            false
+        });
+    }
+}
+
+struct Unlogged(TcpConnector<Polled>);
+
+impl Connector for Unlogged {
+    type Transport = <TcpConnector<Polled> as Connector>::Transport;
+
+    const LOGS_FAILURES: bool = false;
+
+    fn connect(&self, address: &str, turns: &Turns) -> Connecting<Self::Transport> {
+        self.0.connect(address, turns)
+    }
+}
