@@ -13,7 +13,7 @@ import sys
 import threading
 import time
 
-from ticketing_client import Busy, Client, Indeterminate, LockLost, Ticket, Timeout
+from ticketing_client import Busy, Client, ClientCapacity, Indeterminate, InsufficientLease, LockLost, Ticket, Timeout
 
 
 def report(line: str) -> None:
@@ -43,7 +43,7 @@ def campaign(client: Client, address: str) -> None:
         client.with_lock("leader", lead, wait=3600, lease=10, grace=2, label=address)
     except LockLost as error:
         report(f"{address} lost leadership: {error}")
-    except (Timeout, Busy, Indeterminate) as error:
+    except (Timeout, Busy, ClientCapacity, Indeterminate, InsufficientLease) as error:  # Busy includes StorageFailed
         report(f"{address} was not elected: {error}")
         time.sleep(1)
 

@@ -6,19 +6,19 @@
 //! $ TICKETING_SECRET=... cargo run -p ticketing-tokio --example leader -- 127.0.0.1:5225 10.0.0.1:8080
 //! ```
 
-use std::env;
 use std::error::Error;
 use std::time::Duration;
+use std::{env, io};
 
-use ticketing_tokio::{
-    AcquireError, CallError, Client, ClientBuilder, LockError, LockOptions, Secret, Token,
-};
+use ticketing_tokio::{CallError, Client, ClientBuilder, LockOptions, Secret, Ticket, Token};
 use tokio::time::sleep;
 
 const KEY: &str = "scheduler/leader";
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
+    // The client logs outages and lost terms.
+    tracing_subscriber::fmt().with_writer(io::stderr).init();
     let mut arguments = env::args().skip(1);
     let addresses = arguments.next().unwrap_or_else(|| "127.0.0.1:5225".into());
     // The address at which followers can reach this process.
@@ -26,18 +26,14 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let secret = Secret::new(env::var("TICKETING_SECRET").unwrap_or_default().into_bytes());
     let client = ClientBuilder::new().address(addresses).secret(secret).build()?;
 
-    let lead = async |token| loop {
-        // Send the token with every write, so that the resource can reject a deposed leader.
-        println!("{name} is the leader, token {token}");
-        sleep(Duration::from_secs(1)).await;
-    };
+    let options = LockOptions::renewing().lease(Duration::from_secs(15)).label(&name);
     let report = |leader: Option<(&str, Token)>| match leader {
         Some((address, token)) => println!("the leader is at {address}, token {token}"),
         None => println!("there is no leader"),
     };
     tokio::select! {
         result = follow(&client, report) => result?,
-        result = campaign(&client, &name, Duration::from_secs(15), lead) => result?,
+        result = client.campaign(KEY, &options, lead) => result?,
         result = tokio::signal::ctrl_c() => result?,
     }
     // Send the release of the dropped ticket, so that a successor need not wait for the lease.
@@ -45,41 +41,12 @@ async fn main() -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-/// Runs `lead` whenever this process is the leader, until it returns. Losing the lock cancels it.
-///
-/// With `impl AsyncFn(Token)`, a call with a borrowing closure would not compile inside `tokio::spawn`.
-async fn campaign<F: Future<Output = ()>>(
-    client: &Client,
-    name: &str,
-    lease: Duration,
-    lead: impl Fn(Token) -> F,
-) -> Result<(), AcquireError> {
-    let options = LockOptions::renewing().wait(Duration::from_secs(60)).lease(lease).label(name);
+/// Does the leader's work. Losing the lock cancels it.
+async fn lead(ticket: &Ticket) -> io::Result<()> {
     loop {
-        let term = client.with_lock(&[KEY], &options, async |ticket| {
-            lead(ticket.token()).await;
-            Ok::<_, !>(())
-        });
-        let error = match term.await {
-            Ok(()) => return Ok(()),
-            Err(LockError::Acquire(error)) => error,
-            Err(error) => {
-                eprintln!("{name} is no longer the leader: {error}");
-                continue;
-            }
-        };
-        match error {
-            // Another process is still the leader.
-            AcquireError::Timeout { unreached: None } => {}
-            AcquireError::Timeout { .. }
-            | AcquireError::Busy
-            | AcquireError::Indeterminate
-            | AcquireError::InsufficientLease { .. } => {
-                eprintln!("the lock service is unavailable: {error}");
-                sleep(Duration::from_secs(1)).await;
-            }
-            _ => return Err(error),
-        }
+        // Send the token with every write, so that the resource can reject a deposed leader.
+        println!("this process is the leader, token {}", ticket.token());
+        sleep(Duration::from_secs(1)).await;
     }
 }
 
@@ -119,12 +86,12 @@ mod tests {
             changed.send_replace(leader.map(|(address, token)| (address.to_owned(), token)));
         };
         // The candidate resigns once the follower knows its address.
-        let lead = async |token| {
-            let expected = Some(("10.0.0.1:8080".to_owned(), token));
-            leaders.clone().wait_for(|leader| *leader == expected).await.unwrap();
+        let lead = async |ticket: &Ticket| {
+            let expected = Some(("10.0.0.1:8080".to_owned(), ticket.token()));
+            leaders.clone().wait_for(|leader| *leader == expected).await.map(drop)
         };
         let election = async {
-            campaign(&candidate, "10.0.0.1:8080", Duration::from_secs(60), lead).await.unwrap();
+            candidate.campaign(KEY, &LockOptions::renewing().label("10.0.0.1:8080"), lead).await.unwrap();
             leaders.clone().wait_for(Option::is_none).await.unwrap();
         };
         tokio::select! {
@@ -140,8 +107,7 @@ mod tests {
         let (elected, mut elections) = mpsc::unbounded_channel();
         let candidate = tokio::spawn(async move {
             let name = "a".to_owned();
-            let lead = async |_token| elected.send(name.clone()).unwrap();
-            campaign(&client, &name, Duration::from_secs(60), lead).await
+            client.campaign(KEY, &LockOptions::renewing(), async |_| elected.send(name.clone())).await
         });
         tokio::time::timeout(Duration::from_secs(50), candidate).await.unwrap().unwrap().unwrap();
         assert_eq!(elections.recv().await.unwrap(), "a");
@@ -152,12 +118,15 @@ mod tests {
         let connect = start_server().await;
         let (elected, mut elections) = mpsc::unbounded_channel();
         let candidate = async |name: &'static str| {
-            let lead = async |token| {
+            let lead = async |ticket: &Ticket| {
                 let (resign, resigned) = oneshot::channel::<()>();
-                elected.send((name, token, resign)).unwrap();
-                resigned.await.unwrap();
+                elected.send((name, ticket.token(), resign)).unwrap();
+                resigned.await
             };
-            campaign(&connect(), name, Duration::from_secs(6), lead).await.unwrap();
+            connect()
+                .campaign(KEY, &LockOptions::renewing().lease(Duration::from_secs(6)), lead)
+                .await
+                .unwrap();
         };
         let operator = async {
             let (first, first_token, mut work) = elections.recv().await.unwrap();

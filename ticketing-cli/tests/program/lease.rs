@@ -92,6 +92,21 @@ fn lease_expiry_sends_sigterm_then_sigkill_after_a_grace_and_exits_79() {
 }
 
 #[test]
+fn the_lease_expires_if_run_blocks_on_a_full_stderr() {
+    let server = Server::start();
+    let evidence = Evidence::new();
+    // `run` blocks when it reports the background work, one of whose processes has filled the pipe.
+    let script =
+        format!("cat /dev/zero >&2 & sh -c \"{}\" &", heartbeat_script(&evidence).replace('$', "\\$"));
+    let mut run = Running::spawn_piped(
+        &mut server.run(&["-w", "60", "--renew", "--lease", "15", "k", "--", "sh", "-c", &script]),
+    );
+    eventually("a first beat", || evidence.read("beats").contains('\n'));
+    wait_for_the_lock(&server, &evidence);
+    assert_eq!(run.0.try_wait().expect("a child"), None, "run did not block");
+}
+
+#[test]
 fn a_command_that_exits_0_on_sigterm_at_expiry_still_gives_79() {
     let server = Server::start();
     let script = "trap 'exit 0' TERM; while :; do sleep 0.01; done";

@@ -28,11 +28,12 @@ impl Client {
         &self,
         key: &str,
         options: &LockOptions,
-        mut lead: impl AsyncFnMut(&Ticket) -> Result<T, E>,
+        lead: impl AsyncFn(&Ticket) -> Result<T, E> + Clone,
     ) -> Result<T, LockError<E>> {
         let options = options.clone().wait(MAX_LONG_WAIT);
         loop {
-            let term = self.with_lock(&[key], &options, &mut lead).await;
+            // The compiler cannot prove that the future of a borrowed closure is `Send`.
+            let term = self.with_lock(&[key], &options, lead.clone()).await;
             match self.end_term(key, term) {
                 Break(result) => return result,
                 Continue(pause) => self.handle.pause(pause).await,

@@ -469,7 +469,8 @@ impl<R: Runtime> ClientBuilder<R> {
         let driver = Driver::<R, _>::new(Arc::clone(&shared), addresses.clone(), connector).run();
         if self.has_standby {
             let standby = Standby::new(Arc::clone(&shared), config, addresses, has_custom_resolver);
-            let task = TaskOwner::first(Box::pin(driver), R::spawner(), Box::new(move || standby.handle_stall()));
+            let task =
+                TaskOwner::first(Box::pin(driver), R::spawner(), Box::new(move || standby.handle_stall()));
             shared.expiry.update(|leases, _| leases.probes.driver = task.probed());
             R::spawn(task);
         } else {

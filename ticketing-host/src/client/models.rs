@@ -34,7 +34,11 @@ fn driver(shared: &Arc<Shared>) -> Driver<Model, TcpConnector<Model>> {
         let address = address.parse();
         Box::pin(async move { Ok(vec![address.expect("an address")]) }) as _
     };
-    Driver::new(Arc::clone(shared), Addresses::new(vec![ADDRESS.into()]), TcpConnector(Arc::new(resolve), PhantomData))
+    Driver::new(
+        Arc::clone(shared),
+        Addresses::new(vec![ADDRESS.into()]),
+        TcpConnector(Arc::new(resolve), PhantomData),
+    )
 }
 
 fn acquire(handle: &Arc<Handle>) -> Acquiring {

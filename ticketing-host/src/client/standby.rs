@@ -107,7 +107,11 @@ impl Standby {
         shared.register_driver(Waker::noop().clone());
         let connector = Unlogged(TcpConnector(Arc::clone(&self.resolver), PhantomData));
         let driver = Driver::<Polled, _>::new(Arc::clone(&shared), self.addresses.clone(), connector);
-        Session { renewals: BTreeMap::new(), handle: Arc::new(Handle::new(shared)), driver: Box::pin(driver.run()) }
+        Session {
+            renewals: BTreeMap::new(),
+            handle: Arc::new(Handle::new(shared)),
+            driver: Box::pin(driver.run()),
+        }
     }
 }
 

@@ -95,7 +95,8 @@ pub(super) struct Owner {
 
 impl Owner {
     pub(super) fn first(driver: BoxedTask, spawner: Option<Spawner>, on_stall: OnStall) -> Self {
-        let state = State { driver: Some(driver), owner: 0, waker: None, is_probed: false, has_successor: false };
+        let state =
+            State { driver: Some(driver), owner: 0, waker: None, is_probed: false, has_successor: false };
         Self { task: Arc::new(DriverTask { state: Mutex::new(state), spawner, on_stall }), number: 0 }
     }
 

@@ -52,7 +52,12 @@ impl super::Stream for Stream {
         read_now(&self.stream, buf).transpose().map_or(Poll::Pending, Poll::Ready)
     }
 
-    fn poll_write(&mut self, _: &mut Context<'_>, bytes: &[u8], is_followed: bool) -> Poll<io::Result<usize>> {
+    fn poll_write(
+        &mut self,
+        _: &mut Context<'_>,
+        bytes: &[u8],
+        is_followed: bool,
+    ) -> Poll<io::Result<usize>> {
         match self.write_now(bytes, is_followed) {
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => Poll::Pending,
             written => Poll::Ready(written),

@@ -1,4 +1,4 @@
-//! A task blocks one worker of the client's runtime, while the other workers are idle.
+//! A task blocks a worker of the client's runtime, which may be the only one.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, mpsc};
@@ -10,6 +10,7 @@ use ticketing_host::client::{Client, ClientBuilder, Ticket};
 use ticketing_host::runtime::Runtime;
 use ticketing_proto::client::{AcquireError, LockOptions, Loss};
 use ticketing_testkit::adapter::{Adapter, block_on};
+use ticketing_testkit::cluster::wait_until;
 use ticketing_testkit::peer::TEST_TIMEOUT;
 use ticketing_testkit::relay::Relay;
 use ticketing_testkit::server::Running;
@@ -18,7 +19,7 @@ use tokio::runtime::Builder;
 
 use super::environment::{IS_CHILD, run_with};
 
-fn options() -> LockOptions {
+pub(crate) fn options() -> LockOptions {
     LockOptions::renewing().lease(Duration::from_secs(6)).wait(TEST_TIMEOUT)
 }
 
@@ -26,12 +27,12 @@ fn workers(count: usize) -> tokio::runtime::Runtime {
     Builder::new_multi_thread().worker_threads(count).enable_all().build().unwrap()
 }
 
-fn client<R: Runtime>(address: SocketAddr) -> Client {
+pub(crate) fn client<R: Runtime>(address: SocketAddr) -> Client {
     ClientBuilder::<R>::new().address(address.to_string()).build().unwrap()
 }
 
 /// Blocks this thread until two renewals are confirmed, or the lock is lost.
-fn block_during_renewals(ticket: &Ticket) -> Result<(), Loss> {
+pub(crate) fn block_during_renewals(ticket: &Ticket) -> Result<(), Loss> {
     for _ in 0..2 {
         let expiry = ticket.expires_at();
         while ticket.expires_at() <= expiry {
@@ -67,7 +68,7 @@ fn wake_the_driver(client: &Client) {
 #[test]
 fn work_that_blocks_keeps_its_lock_on_tokio() {
     let server = Running::start(Adapter::Mio);
-    for count in [2, 8] {
+    for count in [1, 2, 8] {
         let runtime = workers(count);
         let _context = runtime.enter();
         block_in_the_work::<Tokio>(server.address(), wake_the_driver);
@@ -78,11 +79,15 @@ fn work_that_blocks_keeps_its_lock_on_tokio() {
 fn work_that_blocks_keeps_its_lock_through_a_reconnect() {
     let server = Running::start(Adapter::Mio);
     let relay = Arc::new(Relay::to(server.address()));
-    let runtime = workers(2);
+    let runtime = workers(1);
     let _context = runtime.enter();
     let link = Arc::clone(&relay);
     block_in_the_work::<Tokio>(relay.address, move |client| {
         wake_the_driver(client);
+        link.cut();
+        // This cuts the standby's connections too.
+        let renewals = client.stats().renewals;
+        wait_until("a renewal", || client.stats().renewals > renewals);
         link.cut();
     });
 }
@@ -91,7 +96,7 @@ fn work_that_blocks_keeps_its_lock_through_a_reconnect() {
 #[test]
 fn work_that_blocks_keeps_its_lock_on_async_std() {
     if env::var_os(IS_CHILD).is_none() {
-        run_with(&[("ASYNC_STD_THREAD_COUNT", "2".as_ref()), ("SMOL_THREADS", "2".as_ref())]);
+        run_with(&[("ASYNC_STD_THREAD_COUNT", "1".as_ref()), ("SMOL_THREADS", "1".as_ref())]);
         return;
     }
     let server = Running::start(Adapter::Mio);
@@ -112,6 +117,18 @@ fn an_unrelated_task_that_blocks_does_not_cost_an_unwatched_ticket() {
         blocked.recv()
     });
     assert_eq!(block_during_renewals(&ticket), Ok(()));
+}
+
+#[test]
+fn one_blocked_worker_does_not_stall_the_calls_on_another() {
+    let server = Running::start(Adapter::Mio);
+    let runtime = workers(2);
+    let _context = runtime.enter();
+    block_in_the_work::<Tokio>(server.address(), |client| {
+        wake_the_driver(client);
+        let ticket = block_on(client.acquire_with(&["other"], &options())).unwrap();
+        block_on(ticket.release()).unwrap();
+    });
 }
 
 #[test]

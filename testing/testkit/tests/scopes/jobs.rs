@@ -92,10 +92,10 @@ fn failures_are_counted_by_type_until_a_success(adapter: Adapter) {
         assert_eq!((service.stored().number, service.failure()), (0, Some((count, "&str".to_owned()))));
         assert!(service.stored().due > DAY.as_secs());
     }
-    once(adapter, service.address(), 7, &options, || Ok(())).unwrap();
+    _ = once(adapter, service.address(), 7, &options, || Ok(())).unwrap();
     let stored = service.stored();
     assert_eq!((stored.number, stored.due, stored.failure), (7, stored.time + DAY.as_secs(), None));
-    once(adapter, service.address(), 8, &waiting().into(), || Ok(())).unwrap();
+    _ = once(adapter, service.address(), 8, &waiting().into(), || Ok(())).unwrap();
     assert_eq!(service.stored().due, 0);
 }
 

@@ -195,6 +195,6 @@ fn invalid_jobs_send_nothing() {
     ] {
         assert_eq!(outcome, Err(OnceError::Invalid(error)));
     }
-    once(MAX_NUMBER, lock().limit(1).into()).unwrap();
+    _ = once(MAX_NUMBER, lock().limit(1).into()).unwrap();
     assert_eq!(server.requests(), format!("acquire, advance 0, advance {MAX_NUMBER}"));
 }
