@@ -24,7 +24,9 @@ use ticketing_testkit::peer::{TEST_TIMEOUT, soon};
 use ticketing_testkit::scoped::connect;
 use ticketing_testkit::server::{Running, config};
 use ticketing_tokio::runtime::Tokio;
-use tracing_subscriber::filter::LevelFilter;
+use tracing_subscriber::filter::{LevelFilter, Targets};
+use tracing_subscriber::fmt;
+use tracing_subscriber::prelude::*;
 
 use super::blocked_workers::{block_during_renewals, client, options};
 use super::environment::{IS_CHILD, run_with};
@@ -182,7 +184,9 @@ fn warnings_wait_for_the_task() {
         assert_eq!(log.matches("cannot renew a lock").count(), 1, "{log}");
         return;
     }
-    tracing_subscriber::fmt().with_writer(io::stderr).with_max_level(LevelFilter::DEBUG).init();
+    // The server is in this process too, and must not block on the log.
+    let client_only = Targets::new().with_target("ticketing_host::client", LevelFilter::DEBUG);
+    tracing_subscriber::registry().with(client_only).with(fmt::layer().with_writer(io::stderr)).init();
     let server = Running::with(Adapter::Mio, config().with_credentials(only("old")));
     holding(builder(&server).secret(Secret::new(*b"old")), async |client, ticket| {
         server.handle.reload_credentials(None, Secret::default(), Some(only("new")));
