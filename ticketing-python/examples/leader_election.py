@@ -44,6 +44,8 @@ def campaign(client: Client, address: str) -> None:
     except LockLost as error:
         report(f"{address} lost leadership: {error}")
     except (Timeout, Busy, ClientCapacity, Indeterminate, InsufficientLease) as error:  # Busy includes StorageFailed
+        if isinstance(error, InsufficientLease) and error.token is None:
+            raise  # the options are at fault, not a late grant
         report(f"{address} was not elected: {error}")
         time.sleep(1)
 

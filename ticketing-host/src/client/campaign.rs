@@ -21,6 +21,9 @@ impl Client {
     /// again. It also retries [transient](ticketing_proto::client::AcquireError::is_transient) errors. Dropping the future
     /// resigns. Followers can learn the leader's [label](LockOptions::label) from [`watch`](Self::watch).
     ///
+    /// `lead` is cloned for each term, which lets a spawned task await this call. Write it as an `async fn`, or as an
+    /// async closure that borrows its state. Put state that changes, such as a channel's receiver, in an async mutex.
+    ///
     /// # Errors
     /// Returns the error of `lead` if the lock was still held, an acquire's error that a retry would not fix, and
     /// [`Loss::Closed`] if the client is closed during a term.

@@ -12,10 +12,12 @@ use super::ticket::Ticket;
 ///
 /// The lock is renewed as before, and is released once its ticket and all its guards have been dropped, on any thread.
 /// No call waits for a guard: `with_lock` returns when its work does, and a job whose work returns before its guards are
-/// dropped fails with [`OnceError::Guarded`](super::OnceError::Guarded).
+/// dropped fails with [`OnceError::Guarded`](super::OnceError::Guarded). In a job, therefore, join the spawned work, or
+/// drop the guard before you send its result through a channel.
 ///
 /// A guard cannot keep a lock past a loss, the maximum hold or the close of its client. Renewal then stops, and
-/// [`loss`](Self::loss) tells the work to stop. The lock is free when the last guard is dropped or the lease expires.
+/// [`loss`](Self::loss) tells the work to stop. The lease then expires, unless the last guard is dropped first. A closing
+/// client waits 5 s for that.
 #[must_use = "move the guard into the spawned work, or the lock can be released while that work runs"]
 pub struct LockGuard(Ticket);
 
@@ -52,7 +54,7 @@ impl LockGuard {
     /// The guard of a scoped call shows an expiry from the start of the [grace](ticketing_proto::client::LockOptions::grace).
     #[must_use]
     pub fn loss(&self) -> Option<Loss> {
-        self.0.signal()
+        self.0.reason(Notice::Guard)
     }
 
     /// Waits until there is a [`loss`](Self::loss). The future is cancel-safe.

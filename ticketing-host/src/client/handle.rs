@@ -32,7 +32,6 @@ use super::reload::SecretLoader;
 use super::shared::{Handle, Shared};
 use super::standby::Standby;
 use super::start::{start, start_extended};
-use super::task::Owner as TaskOwner;
 use super::ticket::{Acquiring, Releasing};
 use super::watch::{ClientClosed, ended, ready};
 use crate::names::look_up;
@@ -251,7 +250,7 @@ impl Client {
     /// Closes the client and all its clones (`CC-6`).
     ///
     /// Renewal stops. Outstanding tickets are not released, and stay valid until their leases expire. The work of
-    /// [`with_lock`](Self::with_lock) is stopped.
+    /// [`with_lock`](Self::with_lock) is stopped, and every [guard](super::LockGuard) shows a loss.
     ///
     /// New acquires are rejected, and pending ones fail with `Closed` or `Indeterminate`. For up to 5 s, the
     /// client waits for outstanding tickets and keeps sending releases. The future completes when the sockets
@@ -469,10 +468,7 @@ impl<R: Runtime> ClientBuilder<R> {
         let driver = Driver::<R, _>::new(Arc::clone(&shared), addresses.clone(), connector).run();
         if self.has_standby {
             let standby = Standby::new(Arc::clone(&shared), config, addresses, has_custom_resolver);
-            let task =
-                TaskOwner::first(Box::pin(driver), R::spawner(), Box::new(move || standby.handle_stall()));
-            shared.expiry.update(|leases, _| leases.probes.driver = task.probed());
-            R::spawn(task);
+            R::spawn(standby.back(Box::pin(driver), R::spawner()));
         } else {
             R::spawn(driver);
         }

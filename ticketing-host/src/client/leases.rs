@@ -51,6 +51,8 @@ pub(super) struct Lease {
     pub(super) guards: usize,
     /// Set if the ticket has ended, and only guards keep the hold.
     deferred: Option<Ending>,
+    /// Whether the client has started to close, which a guard shows even if its ticket stays valid.
+    is_closing: bool,
 }
 
 impl Lease {
@@ -69,7 +71,11 @@ impl Lease {
 
     /// Returns the reason for `notice`, once it is due.
     pub(super) fn reason(&self, now: Instant, notice: Notice) -> Option<Loss> {
-        self.loss(now).or_else(|| (now >= self.deadline(notice)).then_some(Loss::Expired))
+        match self.loss(now) {
+            None if now >= self.deadline(notice) => Some(Loss::Expired),
+            None if self.is_closing && matches!(notice, Notice::Guard) => Some(Loss::Closed),
+            loss => loss,
+        }
     }
 
     /// Returns whether `notice` can still come. The ticket's own watchers end with the ticket.
@@ -113,6 +119,7 @@ impl Leases {
             deadlines,
             guards: 0,
             deferred: None,
+            is_closing: self.is_closed,
         };
         let hash = |lease: &Lease| self.hasher.hash_one(lease.id.0);
         self.table.insert_unique(hash(&lease), lease, hash);
@@ -134,7 +141,7 @@ impl Leases {
     /// Forgets a ticket, and returns whether it was lost. Returns `None` if it has guards, the last of which then gets
     /// `ending`.
     pub(super) fn remove(&mut self, now: Instant, id: TicketId, ending: Ending) -> Option<bool> {
-        self.watchers.take_ticket(Some(id), &mut self.woken);
+        self.watchers.take_ticket(id, &mut self.woken);
         if is_sparse(self.table.len(), self.table.capacity()) {
             self.table.shrink_to(2 * self.table.len(), |lease| self.hasher.hash_one(lease.id.0));
         }
@@ -196,7 +203,7 @@ impl Leases {
             if mem::take(&mut lease.is_renewing) {
                 self.probes.remove_ticket();
             }
-            self.watchers.take_ticket(Some(id), &mut self.woken);
+            self.watchers.take_ticket(id, &mut self.woken);
         }
     }
 
@@ -213,7 +220,10 @@ impl Leases {
     /// Ends the scoped tickets, so that their work stops while a release can still be sent.
     pub(super) fn close(&mut self, now: Instant) {
         self.is_closed = true;
-        self.watchers.take_ticket(None, &mut self.woken);
+        for lease in &mut self.table {
+            lease.is_closing = true;
+        }
+        self.watchers.take_all(&mut self.woken);
         let scoped = self.table.iter().filter(|lease| lease.is_scoped() && lease.loss(now).is_none());
         let tickets: Vec<_> = scoped.map(|lease| lease.id).collect();
         for ticket in tickets {
@@ -228,7 +238,8 @@ impl Leases {
         }
     }
 
-    pub(super) fn count_valid(&self, now: Instant) -> usize {
-        self.table.iter().filter(|lease| lease.loss(now).is_none()).count()
+    /// Counts the tickets that are valid, or whose guarded work may still be running.
+    pub(super) fn count_in_use(&self, now: Instant) -> usize {
+        self.table.iter().filter(|lease| lease.guards > 0 || lease.loss(now).is_none()).count()
     }
 }

@@ -122,7 +122,7 @@ fn the_last_of_a_ticket_and_its_guard_releases_the_lock() {
         // The client closes only once its ticket has been released.
         driving.join().expect("the thread does not panic");
         dropping.join().expect("the thread does not panic");
-        assert_eq!(shared.expiry.update(|leases, now| leases.count_valid(now)), 0);
+        assert_eq!(shared.expiry.update(|leases, now| leases.count_in_use(now)), 0);
     });
 }
 

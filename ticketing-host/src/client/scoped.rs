@@ -302,7 +302,7 @@ pub fn watch_signal(ticket: &Ticket) -> LossWatch {
 
 /// Ends the ticket of work that has stopped, if the work was signalled, so that its watchers learn of the loss.
 pub(crate) fn end_work(ticket: &Ticket) {
-    if let Some(reason) = ticket.signal() {
+    if let Some(reason) = ticket.reason(Notice::Signal) {
         ticket.lose(reason);
     }
 }

@@ -27,9 +27,10 @@ use super::driver::Driver;
 use super::probes::LONGEST_INTERVAL;
 use super::shared::{Handle, Shared};
 use super::start::start_extended;
+use super::task::Owner;
 use super::transport::{Connecting, Connector};
 use crate::names::{Turns, look_up};
-use crate::runtime::{BoxedTask, Polled};
+use crate::runtime::{BoxedTask, Polled, Spawner};
 use crate::{clock, thread};
 
 /// The time between two turns while a renewal is unanswered.
@@ -38,7 +39,7 @@ const TICK: Duration = Duration::from_millis(5);
 const LINGER: Duration = LONGEST_INTERVAL.saturating_mul(4);
 
 /// What the thread needs to reach the client's servers.
-pub(super) struct Standby {
+pub struct Standby {
     client: Arc<Shared>,
     config: BrokerConfig,
     /// Shared with the driver, so that the addresses of its last lookups are known.
@@ -49,23 +50,38 @@ pub(super) struct Standby {
 }
 
 impl Standby {
-    pub(super) fn new(
+    /// Prepares the standby of `client`, whose driver uses the same `config` and `addresses`. Starts no thread.
+    #[must_use]
+    pub fn new(
         client: Arc<Shared>,
         config: BrokerConfig,
         addresses: Addresses,
         has_custom_resolver: bool,
-    ) -> Arc<Self> {
+    ) -> Self {
         // A custom resolver may need the blocked runtime. A failed lookup falls back to the known addresses.
         let resolver: Resolver = if has_custom_resolver {
             Arc::new(|_| Box::pin(ready(Err(io::ErrorKind::Unsupported.into()))))
         } else {
             blocking_resolver(&config.addresses, look_up)
         };
-        Arc::new(Self { client, config, addresses, resolver, stalls: Mutex::default() })
+        Self { client, config, addresses, resolver, stalls: Mutex::default() }
+    }
+
+    /// Returns the task that polls `driver`. The standby renews whenever that task is woken and then not polled.
+    pub fn back(
+        self,
+        driver: BoxedTask,
+        spawner: Option<Spawner>,
+    ) -> impl Future<Output = ()> + Send + Unpin {
+        let expiry = Arc::clone(&self.client.expiry);
+        let standby = Arc::new(self);
+        let task = Owner::first(driver, spawner, Box::new(move || standby.handle_stall()));
+        expiry.update(|leases, _| leases.probes.driver = task.probed());
+        task
     }
 
     /// Makes the thread send the renewals that are due, and starts it if necessary.
-    pub(super) fn handle_stall(self: &Arc<Self>) {
+    fn handle_stall(self: &Arc<Self>) {
         let mut stalls = self.stalls.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(Ok(()) | Err(TrySendError::Full(()))) = stalls.as_ref().map(|it| it.try_send(())) {
             return;
@@ -75,7 +91,7 @@ impl Standby {
         *stalls = Some(sender);
         let standby = Arc::clone(self);
         if let Err(error) = thread::spawn("ticketing-standby", move || standby.run(&receiver)) {
-            self.client.warnings.thread.queue(error);
+            self.client.warnings.thread.queue(&error);
         }
     }
 

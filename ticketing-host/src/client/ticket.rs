@@ -150,9 +150,9 @@ impl Ticket {
         LossWatch::new(Arc::clone(&**self.handle), self.id, notice)
     }
 
-    /// Returns why the work of a scoped call must stop, once it must.
-    pub(super) fn signal(&self) -> Option<Loss> {
-        self.with_lease(|lease, now| lease.reason(now, Notice::Signal))
+    /// Returns the reason for `notice`, once it is due.
+    pub(super) fn reason(&self, notice: Notice) -> Option<Loss> {
+        self.with_lease(|lease, now| lease.reason(now, notice))
     }
 
     /// Returns the time, and the validity that a scoped call has then.

@@ -32,14 +32,14 @@ impl Limit {
 /// The one warning about a thread that renewal needs, and that cannot start.
 #[derive(Default, Debug)]
 pub(super) struct ThreadFailure {
-    error: OnceLock<io::Error>,
+    error: OnceLock<String>,
     is_logged: AtomicBool,
 }
 
 impl ThreadFailure {
     /// Keeps the first `error` for [`log`](Self::log). Does not run the application's logger.
-    pub(super) fn queue(&self, error: io::Error) {
-        _ = self.error.set(error);
+    pub(super) fn queue(&self, error: &io::Error) {
+        self.error.get_or_init(|| error.to_string());
     }
 
     pub(super) fn log(&self) {

@@ -41,8 +41,9 @@ impl Watchers {
         Some(waker)
     }
 
-    /// Moves the wakers that wait for `ticket`, or else those of the pauses, to `woken`.
-    pub(super) fn take_ticket(&mut self, ticket: Option<TicketId>, woken: &mut Vec<Waker>) {
+    /// Moves the wakers that wait for `ticket` to `woken`.
+    pub(super) fn take_ticket(&mut self, ticket: TicketId, woken: &mut Vec<Waker>) {
+        let ticket = Some(ticket);
         while !self.wakers.is_empty()
             && let Some((&id, _)) = self.wakers.range((ticket, 0)..=(ticket, u64::MAX)).next()
         {

@@ -28,7 +28,9 @@ impl Client {
         self.run_job(key, &Job::numbered(number, options)?, options, work)
     }
 
-    /// Like [`once`](Self::once), with the start of the current `period` as the number (`ON-5`). The work receives it.
+    /// Like [`once`](Self::once), with the number of the current `period` (`ON-5`). The work receives it.
+    ///
+    /// The number is the period's start in Unix seconds, plus the zone's UTC offset if the period is over an hour.
     ///
     /// The period is a whole number of seconds. Periods of up to an hour follow UTC. Longer ones need a
     /// [zone](OnceOptions::zone) and follow its wall clock. Weeks start on Monday. A call up to 1 s early belongs to

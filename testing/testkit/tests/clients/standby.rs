@@ -21,6 +21,7 @@ use ticketing_test_support::tls::World;
 use ticketing_testkit::adapter::{Adapter, block_on, single_threaded};
 use ticketing_testkit::cluster::wait_until;
 use ticketing_testkit::peer::{TEST_TIMEOUT, soon};
+use ticketing_testkit::relay::Relay;
 use ticketing_testkit::scoped::connect;
 use ticketing_testkit::server::{Running, config};
 use ticketing_tokio::runtime::Tokio;
@@ -78,6 +79,34 @@ fn the_waiter_of_a_hung_program_leaves_its_queue() {
         assert!(block_on(other.holders("contested")).unwrap().is_free());
         drop(waiter.await.unwrap());
     });
+}
+
+#[test]
+fn a_guard_alone_keeps_renewing() {
+    let server = Running::start(Adapter::Mio);
+    holding(builder(&server), async |client, ticket| {
+        let guard = ticket.guard();
+        drop(ticket);
+        // Four renewals outlast the first lease.
+        wait_until("four renewals", || client.stats().renewals >= 4);
+        assert_eq!(guard.loss(), None);
+        assert!(!client.holders("k").await.unwrap().is_free());
+    });
+}
+
+#[test]
+fn a_stored_guard_stops_renewing_once_it_has_shown_a_loss() {
+    let server = Running::start(Adapter::Mio);
+    let relay = Relay::to(server.address());
+    let other = connect(Adapter::Mio, &server);
+    let client = ticketing_mio::ClientBuilder::new().address(relay.address.to_string()).build().unwrap();
+    let graceful = options().lease(Duration::from_secs(12)).grace(Duration::from_secs(6));
+    let guard = client.with_lock(&["k"], &graceful, |ticket, _| Ok::<_, !>(ticket.guard())).unwrap();
+    // The first renewal is sent after 4 s, and confirmed during the grace.
+    relay.link().round_trip = Duration::from_millis(2400);
+    assert_eq!(block_on(guard.lost()), Loss::Expired);
+    relay.link().round_trip = Duration::ZERO;
+    drop(block_on(other.acquire_with(&["k"], &options())).unwrap());
 }
 
 #[test]
@@ -184,9 +213,7 @@ fn warnings_wait_for_the_task() {
         assert_eq!(log.matches("cannot renew a lock").count(), 1, "{log}");
         return;
     }
-    // The server is in this process too, and must not block on the log.
-    let client_only = Targets::new().with_target("ticketing_host::client", LevelFilter::DEBUG);
-    tracing_subscriber::registry().with(client_only).with(fmt::layer().with_writer(io::stderr)).init();
+    log_the_client();
     let server = Running::with(Adapter::Mio, config().with_credentials(only("old")));
     holding(builder(&server).secret(Secret::new(*b"old")), async |client, ticket| {
         server.handle.reload_credentials(None, Secret::default(), Some(only("new")));
@@ -195,6 +222,32 @@ fn warnings_wait_for_the_task() {
         drop(output);
         _ = client.ping().await;
     });
+}
+
+/// Runs in its own process, because the logger is global.
+#[test]
+fn blocking_work_that_blocks_the_logger_keeps_its_lock() {
+    if env::var_os(IS_CHILD).is_none() {
+        run_with(&[]);
+        return;
+    }
+    log_the_client();
+    let server = Running::start(Adapter::Mio);
+    let relay = Relay::to(server.address());
+    let client = ticketing_mio::ClientBuilder::new().address(relay.address.to_string()).build().unwrap();
+    let result = client.with_lock(&["k"], &options(), |ticket, _| {
+        let _output = io::stderr().lock();
+        // The client's thread logs the closed connection.
+        relay.cut();
+        block_during_renewals(ticket)
+    });
+    assert_eq!(result, Ok(()));
+}
+
+/// The server is in this process too, and must not block on the log.
+fn log_the_client() {
+    let client_only = Targets::new().with_target("ticketing_host::client", LevelFilter::DEBUG);
+    tracing_subscriber::registry().with(client_only).with(fmt::layer().with_writer(io::stderr)).init();
 }
 
 #[test]
@@ -217,7 +270,7 @@ fn a_thread_that_cannot_start_gives_one_warning() {
         }
         return;
     }
-    tracing_subscriber::fmt().with_writer(io::stderr).init();
+    fmt().with_writer(io::stderr).init();
     let server = Running::start(Adapter::Mio);
     let forbid_threads = |name: &str| {
         if env::var(IS_CHILD).unwrap() == name {

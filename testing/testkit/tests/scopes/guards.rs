@@ -22,6 +22,7 @@ on_each_adapter! {
     a_release_or_detach_is_left_to_the_last_guard,
     the_maximum_hold_and_a_close_end_a_stored_guard,
     a_job_with_a_live_guard_fails,
+    a_dropped_job_keeps_its_lock_but_records_no_success,
 }
 
 /// A release that was sent earlier precedes this query on the connection.
@@ -99,9 +100,11 @@ async fn the_maximum_hold_and_a_close_end_a_stored_guard(adapter: Adapter) {
     assert_matches!(guard.loss(), Some(Loss::MaxHold | Loss::Expired));
 
     let guard = stored_guard(&client, &options()).await;
+    let plain = soon(client.acquire_with(&["plain"], &options())).await.unwrap().guard();
     let closing = client.close();
-    assert_eq!(soon(guard.lost()).await, Loss::Closed);
-    drop(guard);
+    for guard in [guard, plain] {
+        assert_eq!(soon(guard.lost()).await, Loss::Closed);
+    }
     soon(closing).await;
     wait_until_free(&connect(adapter, &server)).await;
 }
@@ -125,6 +128,27 @@ async fn a_job_with_a_live_guard_fails(adapter: Adapter) {
         tokio::task::spawn_blocking(move || guard.token()).await
     });
     assert_matches!(soon(job).await, Ok(OnceOutcome::Ran { .. }));
+}
+
+async fn a_dropped_job_keeps_its_lock_but_records_no_success(adapter: Adapter) {
+    let service = Service::start();
+    let client =
+        ticketing_testkit::client::Client::builder(adapter).address(service.address()).build().unwrap();
+    let client = Client::clone(&client);
+    let once = OnceOptions::from(options());
+    let (sender, spawned) = oneshot::channel();
+    let job = client.once("k", 1, &once, async |ticket| {
+        sender.send(ticket.guard()).unwrap();
+        pending::<Result<(), !>>().await
+    });
+    let guard = tokio::select! {
+        result = job => panic!("{result:?}"),
+        guard = soon(spawned) => guard.unwrap(),
+    };
+    assert!(is_held(&client).await);
+    drop(guard);
+    let retry = client.once("k", 1, &once, async |_| Ok::<_, !>(()));
+    assert_matches!(soon(retry).await, Ok(OnceOutcome::Ran { .. }));
 }
 
 #[test]

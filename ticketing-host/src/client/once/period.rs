@@ -35,7 +35,7 @@ impl Period {
         Ok(Self { seconds: length.as_secs() as i64, margin: MAX_MARGIN.min(length / 10), zone })
     }
 
-    /// Returns the start of the period to which a trigger at `time` belongs, unless that is not above 0.
+    /// Returns the number of the period to which a trigger at `time` belongs, unless that is not above 0.
     pub(super) fn number(&self, time: Timestamp) -> Option<u64> {
         let seconds = self.wall_clock(time.checked_add(self.margin).ok()?);
         let origin = if self.seconds % WEEK == 0 { FIRST_MONDAY } else { 0 };
