@@ -1,10 +1,8 @@
 package ticketing
 
 import (
-	"bytes"
 	"cmp"
 	"crypto/tls"
-	"crypto/x509"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -116,29 +114,16 @@ func (c Config) tlsConfig() (*tls.Config, string, error) {
 	if err != nil {
 		return nil, "", invalid("cannot read the CA file: %v", err)
 	}
-	// Concatenated files also have marks in the middle.
-	bundle = bytes.ReplaceAll(bundle, []byte(byteOrderMark), nil)
-	roots := x509.NewCertPool()
-	if !roots.AppendCertsFromPEM(bundle) {
-		return nil, "", invalid("%s contains no PEM certificate; a CA file must be UTF-8 and unindented", c.CAFile)
+	roots, damage := parseCAs(string(bundle))
+	switch {
+	case roots != nil && damage != nil:
+		return &tls.Config{RootCAs: roots}, fmt.Sprintf("%s: %v", c.CAFile, damage), nil
+	case roots != nil:
+		return &tls.Config{RootCAs: roots}, "", nil
+	case damage != nil:
+		return nil, "", invalid("cannot read the CA file %s: %v", c.CAFile, damage)
 	}
-	return &tls.Config{RootCAs: roots}, c.describeDamage(string(bundle)), nil
-}
-
-// describeDamage counts the certificates that AppendCertsFromPEM silently skips.
-func (c Config) describeDamage(bundle string) string {
-	const begin = "-----BEGIN CERTIFICATE-----"
-	certificates := strings.Split(bundle, begin)[1:]
-	damaged := 0
-	for _, rest := range certificates {
-		if !x509.NewCertPool().AppendCertsFromPEM([]byte(begin + rest)) {
-			damaged++
-		}
-	}
-	if damaged == 0 {
-		return ""
-	}
-	return fmt.Sprintf("cannot parse %d of the %d certificates in %s", damaged, len(certificates), c.CAFile)
+	return nil, "", invalid("%s contains no PEM certificate; a CA file must be PEM in UTF-8", c.CAFile)
 }
 
 func (c Config) readSecret() (string, error) {

@@ -1,6 +1,8 @@
 package ticketing
 
 import (
+	"bytes"
+	"encoding/pem"
 	"context"
 	"crypto/x509"
 	"encoding/pem"
@@ -95,9 +97,10 @@ func TestDamagedCertificateInACAFileCausesOneWarning(t *testing.T) {
 	const notDER = "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n"
 	for bundle, want := range map[string]string{
 		whole + "A comment\n" + whole: "",
-		whole + truncated:             "1 of the 2 certificates in " + path,
-		truncated + "\n" + whole:      "1 of the 2 certificates",
-		whole + notDER + whole:        "1 of the 3 certificates",
+		whole + truncated:             path + ": certificate 2: it is truncated",
+		whole + whole[1:]:             "certificate 2: it is truncated",
+		truncated + "\n" + whole:      "certificate 1: it is truncated",
+		whole + notDER + whole:        "certificate 2: x509: malformed",
 	} {
 		if err := os.WriteFile(path, []byte(bundle), 0o600); err != nil {
 			t.Fatal(err)
@@ -107,21 +110,47 @@ func TestDamagedCertificateInACAFileCausesOneWarning(t *testing.T) {
 	}
 }
 
-func TestUnreadableCAFileNamesTheFormat(t *testing.T) {
+func TestUnreadableCAFileNamesTheCause(t *testing.T) {
 	_, path := certify(t, "locks.example")
 	content, err := os.ReadFile(path)
 	if err != nil {
 		t.Fatal(err)
 	}
-	indented := "  " + strings.ReplaceAll(string(content), "\n", "\n  ")
 	utf16 := "\xff\xfe" + strings.Join(strings.Split(string(content), ""), "\x00") + "\x00"
-	for _, bundle := range []string{indented, utf16} {
+	block, _ := pem.Decode(content)
+	// The serial number 1 follows the version.
+	block.Bytes = bytes.Replace(block.Bytes, []byte{2, 1, 2, 2, 1, 1}, []byte{2, 1, 2, 2, 1, 0xff}, 1)
+	negative := string(pem.EncodeToMemory(block))
+	for bundle, want := range map[string]string{utf16: "must be PEM in UTF-8", negative: "negative serial number"} {
 		if err := os.WriteFile(path, []byte(bundle), 0o600); err != nil {
 			t.Fatal(err)
 		}
 		_, err := New(Config{URLs: []string{"https://127.0.0.1:1"}, CAFile: path})
-		if !errors.Is(err, ErrInvalid) || !strings.Contains(err.Error(), "must be UTF-8 and unindented") {
-			t.Errorf("got %v", err)
+		if !errors.Is(err, ErrInvalid) || !strings.Contains(err.Error(), want) {
+			t.Errorf("got %v, want %s", err, want)
+		}
+	}
+}
+
+func TestEveryCertificateOfAJoinedCAFileIsRead(t *testing.T) {
+	const key = "-----BEGIN PRIVATE KEY-----\nAAAA\n-----END PRIVATE KEY-----"
+	want := x509.NewCertPool()
+	var files []string
+	for _, name := range []string{"a.example", "b.example"} {
+		_, path := certify(t, name)
+		content, err := os.ReadFile(path)
+		if err != nil {
+			t.Fatal(err)
+		}
+		want.AppendCertsFromPEM(content)
+		files = append(files, strings.TrimSpace(string(content)))
+	}
+	for _, between := range []string{"", " ", key, "subject=CN = b\n"} {
+		joined := strings.Join(files, between)
+		for _, bundle := range []string{joined, "  " + strings.ReplaceAll(joined, "\n", "\r\n  ")} {
+			if roots, err := parseCAs(bundle); err != nil || !want.Equal(roots) {
+				t.Errorf("%q: got %v", bundle, err)
+			}
 		}
 	}
 }

@@ -61,7 +61,11 @@ class Configuration(ServerTest):
         for content in (pem.encode(), pem.encode("utf-8-sig") * 2, pem.encode("utf-16"), indented.encode()):
             ca.write_bytes(content)
             self.assertTrue(self.is_free(self.client(address, tls_ca=ca, tls_name="locks.test"), "k"))
-        for content in (b"", b"no certificate"):
+        other = (self.files / "cert").read_text().rstrip()
+        for between in ("", " ", "subject=CN = next\n", (self.files / "key").read_text().rstrip()):
+            ca.write_text(other + between + pem)
+            self.assertTrue(self.is_free(self.client(address, tls_ca=ca, tls_name="locks.test"), "k"))
+        for content in (b"", b"no certificate", (pem + pem[1:]).encode()):
             ca.write_bytes(content)
             self.assertRaisesRegex(ConfigError, "tls_ca", self.client, address, tls_ca=ca)
 

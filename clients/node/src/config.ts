@@ -1,15 +1,13 @@
-import { X509Certificate } from "node:crypto";
 import { readFileSync } from "node:fs";
 import { inspect } from "node:util";
-import { check, TicketingError } from "./errors.js";
+import { check, invalid, TicketingError } from "./errors.js";
+import { parseCas } from "./pem.js";
 import { exposesToProxy } from "./runtime.js";
 
 /** @internal */
 export const DEFAULT_URL = "http://127.0.0.1:5280";
 /** @internal */
 export const HOW_TO_SET_URLS = "set urls, or set TICKETING_URL and use configFromEnv()";
-
-const BEGIN_CERTIFICATE = "-----BEGIN CERTIFICATE-----";
 
 /** The settings of a client. */
 export interface Config {
@@ -110,28 +108,14 @@ function readText(description: string, path: string): string {
 /** @internal */
 export function readCa({ caFile }: Config, warn: (message: string) => void): string | undefined {
   if (!caFile) return undefined;
-  // Concatenated files also have byte order marks in the middle.
-  const pem = readText("CA file", caFile).replaceAll("\ufeff", "");
-  // Node would silently ignore a file without certificates.
-  check(
-    isCertificate(pem),
-    `cannot read the CA file: the first PEM certificate in ${caFile} is missing or damaged; ` +
-      "a CA file must be UTF-8 and unindented",
-  );
-  // It also ignores a damaged certificate after the first.
-  const certificates = pem.split(BEGIN_CERTIFICATE).slice(1);
-  const index = certificates.findIndex((rest) => !isCertificate(BEGIN_CERTIFICATE + rest));
-  if (index >= 0) warn(`certificate ${index + 1} in ${caFile} is truncated or damaged; copy the file again`);
-  return pem;
-}
-
-function isCertificate(pem: string): boolean {
-  try {
-    new X509Certificate(pem);
-    return true;
-  } catch {
-    return false;
+  const { usable, damage } = parseCas(readText("CA file", caFile));
+  // Node would silently ignore a file without certificates, and everything from a damaged one on.
+  if (usable.length === 0) {
+    const cause = damage[0] ?? "it contains no PEM certificate; a CA file must be PEM in UTF-8";
+    throw invalid(`cannot read the CA file ${caFile}: ${cause}`);
   }
+  if (damage.length > 0) warn(`ignoring part of the CA file ${caFile}: ${damage.join("; ")}`);
+  return usable.join("\n");
 }
 
 /** @internal */

@@ -93,10 +93,8 @@ test("a CA file needs https in either case, and an unreadable one names the form
   writeFileSync(caFile, pem);
   await new Client(config).close();
   assert.throws(() => new Client({ urls: ["HTTP://127.0.0.1:1"], caFile }), { message: /not use https/ });
-  for (const content of [pem.replace(/^/gm, "  "), Buffer.from(`\ufeff${pem}`, "utf16le")]) {
-    writeFileSync(caFile, content);
-    assert.throws(() => new Client(config), { code: "invalid", message: /must be UTF-8 and unindented/ });
-  }
+  writeFileSync(caFile, Buffer.from(`\ufeff${pem}`, "utf16le"));
+  assert.throws(() => new Client(config), { code: "invalid", message: /must be PEM in UTF-8/ });
 });
 
 test("invalid arguments send nothing", async (t) => {

@@ -142,6 +142,7 @@ test("a damaged certificate in a CA file causes one warning", async (t) => {
   const [whole] = rootCertificates;
   const truncated = whole.slice(0, whole.length / 2);
   assert.deepEqual(await warningsOf(whole, "A comment", whole), []);
-  assertOne(await warningsOf(whole, truncated), `certificate 2 in ${caFile}`);
+  assertOne(await warningsOf(whole, truncated), `${caFile}: certificate 2`);
+  assertOne(await warningsOf(whole, whole.slice(1)), "certificate 2");
   assertOne(await warningsOf(whole, truncated, whole), "certificate 2");
 });

@@ -10,7 +10,7 @@ use std::time::Duration;
 use sha2::{Digest as _, Sha256};
 use ticketing_host::calendar::utc;
 use ticketing_proto::address::host_of;
-use ticketing_proto::tls::{PemInput, TlsConfigError, pem};
+use ticketing_proto::tls::{PemInput, TlsConfigError, TlsError, pem};
 use tokio_rustls::rustls::client::WebPkiServerVerifier;
 use tokio_rustls::rustls::client::danger::ServerCertVerifier as _;
 use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName, UnixTime};
@@ -258,6 +258,11 @@ fn server_name(address: &str) -> io::Result<ServerName<'static>> {
 fn rejected(error: rustls::Error, name: &ServerName<'_>) -> PeerTlsError {
     use CertificateError as E;
 
+    let reason = TlsError::of(&error, false);
+    if let TlsError::UnsupportedSignature | TlsError::P521Authority | TlsError::UnsupportedAuthority = reason
+    {
+        return PeerTlsError::Rejected(reason.to_string());
+    }
     let rustls::Error::InvalidCertificate(error) = error else { return unusable(error) };
     let remedy = match error {
         E::Expired | E::ExpiredContext { .. } | E::NotValidYet | E::NotValidYetContext { .. } => {
@@ -268,11 +273,6 @@ fn rejected(error: rustls::Error, name: &ServerName<'_>) -> PeerTlsError {
         }
         E::InvalidPurpose | E::InvalidPurposeContext { .. } => {
             "reissue it with extendedKeyUsage=serverAuth,clientAuth".to_owned()
-        }
-        E::UnsupportedSignatureAlgorithmContext { .. } => {
-            return PeerTlsError::Rejected(
-                "its signature algorithm is unsupported; have it signed with SHA-256 or SHA-384".to_owned(),
-            );
         }
         _ => {
             "use an end-entity certificate issued by the CA in `ca`, and append any intermediates".to_owned()

@@ -1,6 +1,10 @@
 use alloc::boxed::Box;
 use core::fmt;
 
+/// Describes the CAs whose signatures the [provider](super) can verify, for error messages.
+#[doc(hidden)]
+pub const SUPPORTED_AUTHORITY: &str = "a CA whose key is P-256, P-384, Ed25519, or RSA of 2048 to 8192 bits";
+
 /// A TLS connection error. If it occurs before authentication, the client has sent no request.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, thiserror::Error)]
 #[non_exhaustive]
@@ -27,17 +31,30 @@ pub enum TlsError {
     /// default.
     #[error("the server's certificate is a CA certificate (CA:TRUE); issue one with CA:FALSE")]
     AuthorityCertificate,
-    /// A signature is invalid. Either the named CA did not sign the certificate, or the server lacks its
-    /// private key.
+    /// A signature is invalid. The named CA did not sign the certificate or has a short RSA key, or the server lacks
+    /// its private key.
     #[error(
-        "invalid signature: the server's certificate was not signed by the CA it names, or does not match its key"
+        "invalid signature: the server's certificate was not signed by the CA it names, does not match its key, or \
+         has a CA whose RSA key is shorter than 2048 bits"
     )]
     BadSignature,
     /// A certificate in the server's chain is signed with an unsupported algorithm, such as ECDSA with SHA-512.
     #[error(
-        "the signature algorithm of the server's certificate is unsupported; have it signed with SHA-256 or SHA-384"
+        "the signature algorithm of the server's certificate is unsupported; have it signed with SHA-256 or SHA-384, \
+         by {SUPPORTED_AUTHORITY}"
     )]
     UnsupportedSignature,
+    /// A CA in the server's chain has an ECDSA key on the curve P-521.
+    #[error(
+        "the CA of the server's certificate has a key on the unsupported curve P-521; use {SUPPORTED_AUTHORITY}"
+    )]
+    P521Authority,
+    /// A CA in the server's chain has another unsupported type of key.
+    #[error("the CA of the server's certificate has an unsupported key or curve; use {SUPPORTED_AUTHORITY}")]
+    UnsupportedAuthority,
+    /// The server's certificate has no subject alternative name. Its common name is not used.
+    #[error("the server's certificate has no subjectAltName; reissue it with one for the server's name")]
+    NoName,
     /// The certificate is invalid for another reason.
     #[error("the server's certificate is invalid")]
     BadCertificate,
@@ -82,6 +99,9 @@ impl TlsError {
                 | Self::AuthorityCertificate
                 | Self::BadSignature
                 | Self::UnsupportedSignature
+                | Self::P521Authority
+                | Self::UnsupportedAuthority
+                | Self::NoName
                 | Self::BadCertificate
         )
     }
@@ -211,4 +231,9 @@ pub enum PemFault {
     /// A block that is not base64.
     #[error("a block is not base64")]
     Base64,
+    /// A certificate that does not start with a plain `BEGIN CERTIFICATE` line.
+    #[error(
+        "a certificate has no `BEGIN CERTIFICATE` line; `openssl x509` converts a TRUSTED CERTIFICATE to that form"
+    )]
+    Skipped,
 }

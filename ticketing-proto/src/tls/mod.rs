@@ -60,7 +60,7 @@ mod stage;
 mod absent;
 
 pub(crate) use channel::Channel;
-pub use error::{PemFault, PemInput, TlsConfigError, TlsError};
+pub use error::{PemFault, PemInput, SUPPORTED_AUTHORITY, TlsConfigError, TlsError};
 pub use normalize::normalize_pem;
 
 #[cfg(feature = "tls")]

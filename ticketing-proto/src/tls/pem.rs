@@ -13,7 +13,8 @@ use super::normalize::normalize_pem;
 /// # Errors
 /// Fails if the text is malformed or has no certificate.
 pub fn certificates(input: PemInput, text: &[u8]) -> Result<Vec<CertificateDer<'static>>, TlsConfigError> {
-    let certificates: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&normalize_pem(text)).collect();
+    let text = normalize_pem(text);
+    let certificates: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&text).collect();
     let certificates = certificates.map_err(|error| {
         malformed(&error).map_or(TlsConfigError::NoCertificate { input }, |fault| {
             TlsConfigError::MalformedPem { input, fault }
@@ -21,6 +22,11 @@ pub fn certificates(input: PemInput, text: &[u8]) -> Result<Vec<CertificateDer<'
     })?;
     if certificates.is_empty() {
         return Err(TlsConfigError::NoCertificate { input });
+    }
+    // The parser skips a certificate with another label, or with a damaged `BEGIN` line.
+    let is_end = |line: &&[u8]| line.starts_with(b"-----END ") && line.ends_with(b"CERTIFICATE-----");
+    if text.split(|&byte| byte == b'\n').filter(is_end).count() > certificates.len() {
+        return Err(TlsConfigError::MalformedPem { input, fault: PemFault::Skipped });
     }
     Ok(certificates)
 }

@@ -276,9 +276,25 @@ impl TlsError {
     }
 }
 
+/// Explains why no algorithm verifies a signature with this type of key.
+fn key_reason(key_type: &[u8]) -> TlsError {
+    let algorithms = super::provider::crypto_provider().signature_verification_algorithms.all;
+    if algorithms.iter().any(|algorithm| *algorithm.public_key_alg_id() == *key_type) {
+        // The key is supported, so a key of another type has signed.
+        TlsError::BadSignature
+    } else if *rustls::pki_types::alg_id::ECDSA_P521 == *key_type {
+        TlsError::P521Authority
+    } else {
+        TlsError::UnsupportedAuthority
+    }
+}
+
 fn certificate_reason(error: &CertificateError) -> TlsError {
     match error {
         CertificateError::UnknownIssuer => TlsError::UnknownIssuer,
+        CertificateError::NotValidForNameContext { presented, .. } if presented.is_empty() => {
+            TlsError::NoName
+        }
         CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. } => {
             TlsError::WrongName
         }
@@ -287,9 +303,11 @@ fn certificate_reason(error: &CertificateError) -> TlsError {
         CertificateError::InvalidPurpose | CertificateError::InvalidPurposeContext { .. } => {
             TlsError::WrongPurpose
         }
-        // An algorithm that does not match the key type also means that the key did not sign.
-        CertificateError::BadSignature
-        | CertificateError::UnsupportedSignatureAlgorithmForPublicKeyContext { .. } => TlsError::BadSignature,
+        CertificateError::BadSignature => TlsError::BadSignature,
+        CertificateError::UnsupportedSignatureAlgorithmForPublicKeyContext {
+            public_key_algorithm_id,
+            ..
+        } => key_reason(public_key_algorithm_id),
         CertificateError::UnsupportedSignatureAlgorithmContext { .. } => TlsError::UnsupportedSignature,
         CertificateError::Other(error)
             if matches!(error.0.downcast_ref(), Some(webpki::Error::CaUsedAsEndEntity)) =>

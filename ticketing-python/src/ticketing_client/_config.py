@@ -174,14 +174,29 @@ def _load_ca(context: ssl.SSLContext, file: PathLike) -> None:
     """Loads PEM certificates, ignoring byte order marks, indentation and non-ASCII comments."""
     content = _read("tls_ca", file, MAX_PEM_FILE)
     text = content.decode("utf-16" if content.startswith(_UTF16_BOMS) else "utf-8", "replace")
-    lines = text.replace("\ufeff", "\n").encode("ascii", "replace").decode().splitlines()
-    try:
-        if "BEGIN TRUSTED CERTIFICATE" in text:  # OpenSSL reads this format only from a file
-            context.load_verify_locations(cafile=file)
-        else:
-            context.load_verify_locations(cadata="".join(line.strip() + "\n" for line in lines))
-    except (ssl.SSLError, ValueError) as error:
-        raise ConfigError(f"tls_ca {os.fspath(file)!r} does not contain valid PEM certificates") from error
+    if "BEGIN TRUSTED CERTIFICATE" in text:  # OpenSSL reads this format only from a file
+        try:
+            return context.load_verify_locations(cafile=file)
+        except ssl.SSLError as error:
+            raise ConfigError(f"tls_ca {os.fspath(file)!r}: {error}") from error
+    blocks = _certificate_blocks(text)
+    if not blocks:
+        raise ConfigError(f"tls_ca {os.fspath(file)!r} contains no PEM certificate")
+    for number, block in enumerate(blocks, 1):
+        try:
+            context.load_verify_locations(cadata=block)
+        except ssl.SSLError as error:
+            raise ConfigError(f"tls_ca {os.fspath(file)!r}: certificate {number} is damaged ({error})") from error
+
+
+def _certificate_blocks(pem: str) -> list[str]:
+    """Returns the text of each certificate, including the damaged ones."""
+    text = pem.replace("\ufeff", "\n").encode("ascii", "replace").decode()
+    # Concatenated files may lack the line break after an END marker.
+    text = re.sub(r"(?m)^[ \t]*-----END [^-\n]*-----", "\\g<0>\n\0\n", "\n".join(text.splitlines()))
+    text = "".join(line.strip() + "\n" for line in text.splitlines())
+    blocks = re.split(r"(?m)^(?=-----BEGIN )|\0", text)
+    return [block for block in blocks if re.search(r"(?m)^-----(BEGIN|END) [^-\n]*CERTIFICATE-----", block)]
 
 
 def from_environment(overrides: dict[str, Any]) -> tuple[str, dict[str, Any]]:

@@ -3,15 +3,12 @@ package ticketing;
 import static ticketing.LockOptions.check;
 
 import java.io.BufferedInputStream;
-import java.io.ByteArrayInputStream;
 import java.io.FileInputStream;
 import java.io.IOException;
-import java.io.InputStream;
 import java.nio.charset.StandardCharsets;
 import java.nio.file.Path;
 import java.security.GeneralSecurityException;
 import java.security.KeyStore;
-import java.security.cert.CertificateFactory;
 import java.time.Duration;
 import java.util.ArrayList;
 import java.util.List;
@@ -27,7 +24,6 @@ import javax.net.ssl.TrustManagerFactory;
 public final class Config {
     static final String DEFAULT_URL = "http://127.0.0.1:5280";
     static final String HOW_TO_SET_URLS = "call Config.urls, or set TICKETING_URL and use Config.fromEnv()";
-    private static final String CA_FORMAT = "; a CA file must be UTF-8 and unindented";
 
     /** Null selects the default. */
     List<String> urls;
@@ -137,13 +133,13 @@ public final class Config {
             }
         }
         try (var file = new FileInputStream(caFile.toFile())) {
-            InputStream input = withoutByteOrderMarks(file);
+            // Without the buffer, some JDKs seek in the file, which fails on a pipe.
+            byte[] content = new BufferedInputStream(file).readAllBytes();
             var store = KeyStore.getInstance(KeyStore.getDefaultType());
             store.load(null, null);
-            for (var certificate : CertificateFactory.getInstance("X.509").generateCertificates(input)) {
+            for (var certificate : CaFile.parse(content)) {
                 store.setCertificateEntry("ca" + store.size(), certificate);
             }
-            check(store.size() > 0, caFile + " contains no PEM certificate" + CA_FORMAT);
             var trust = TrustManagerFactory.getInstance(TrustManagerFactory.getDefaultAlgorithm());
             trust.init(store);
             var context = SSLContext.getInstance("TLS");
@@ -152,17 +148,8 @@ public final class Config {
         } catch (IOException e) {
             throw new IllegalArgumentException("cannot read the CA file: " + e.getMessage(), e);
         } catch (GeneralSecurityException e) {
-            throw new IllegalArgumentException("cannot read the CA file: " + e.getMessage() + CA_FORMAT, e);
+            throw new IllegalArgumentException("cannot read the CA file " + caFile + ": " + e.getMessage(), e);
         }
-    }
-
-    /** Drops the UTF-8 mark before each PEM header. Other bytes stay, because the JDK also accepts DER. */
-    private static InputStream withoutByteOrderMarks(InputStream file) throws IOException {
-        // Without the buffer, some JDKs seek in the file, which fails on a pipe.
-        byte[] bytes = new BufferedInputStream(file).readAllBytes();
-        String text = new String(bytes, StandardCharsets.ISO_8859_1);
-        String unmarked = text.replace("\u00ef\u00bb\u00bf-----BEGIN", "-----BEGIN");
-        return new ByteArrayInputStream(unmarked.getBytes(StandardCharsets.ISO_8859_1));
     }
 
     String readSecret() {

@@ -54,10 +54,10 @@ class ConfigTest {
     @Test
     void unreadableCaFileNamesTheFormat(@TempDir Path directory) throws Exception {
         String pem = "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n";
-        for (byte[] content : List.of(pem.indent(2).getBytes(UTF_8), pem.getBytes(UTF_16), new byte[0])) {
+        for (byte[] content : List.of(pem.getBytes(UTF_16), new byte[0])) {
             var config = new Config().caFile(Files.write(directory.resolve("ca.pem"), content));
             var error = assertThrows(IllegalArgumentException.class, config::sslContext);
-            assertTrue(error.getMessage().contains("must be UTF-8 and unindented"), error.getMessage());
+            assertTrue(error.getMessage().contains("must be PEM in UTF-8"), error.getMessage());
         }
     }
 
