@@ -1,5 +1,6 @@
 //! Serves one connection: TLS, HTTP/1.1, timeouts and disconnect detection.
 
+mod half_close;
 mod reader;
 
 use std::future::{pending, poll_fn};
@@ -10,6 +11,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
+use hyper::Request;
+use hyper::header::{CONNECTION, HeaderValue};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
@@ -23,6 +26,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 use tokio_rustls::TlsAcceptor;
 use tracing::debug;
 
+use self::half_close::{HalfClose, Tolerant};
 use self::reader::ReportingReader;
 use crate::backend::Transport;
 use crate::limits::{HEAD_LEN, IDLE_TIMEOUT, READ_TIMEOUT};
@@ -69,6 +73,7 @@ pub(crate) async fn serve(
         }
     };
     let reject = |rejection: Rejection<'_>| state.backend.report(peer, rejection, RejectedBy::Gateway);
+    let half_close = HalfClose::default();
     let exchange = async {
         let mut transport = tokio::io::join(ReportingReader::new(&mut reader, slot), SharedWriter(socket));
         let mut first = [0];
@@ -84,7 +89,7 @@ pub(crate) async fn serve(
             // A request that must wait for memory gets no buffers for HTTP until then.
             poll_fn(|cx| transport.reader_mut().poll_memory(cx)).await?;
             drop(reservation);
-            return serve_http(&mut transport, peer, slot, state, deadline, &probe).await;
+            return serve_http(&mut transport, peer, slot, state, deadline, &probe, &half_close).await;
         };
         if first[0].is_ascii_uppercase() {
             reject(Rejection::Tls(&io::Error::other("received plaintext HTTP")));
@@ -108,11 +113,11 @@ pub(crate) async fn serve(
             () = state.stopping() => return transport.shutdown().await,
         };
         drop(reservation);
-        serve_http(&mut transport, peer, slot, state, deadline, &probe).await
+        serve_http(&mut transport, peer, slot, state, deadline, &probe, &half_close).await
     };
     tokio::select! {
         biased;
-        () = disconnected(socket) => {}
+        () = disconnected(socket, &half_close) => {}
         result = exchange => if let Err(error) = result {
             debug!(%peer, %error, "HTTP connection failed");
         },
@@ -141,15 +146,17 @@ async fn serve_http(
     state: &State,
     deadline: Instant,
     probe: &(dyn Fn(bool) + Sync),
+    half_close: &HalfClose,
 ) -> io::Result<()> {
     let has_request = AtomicBool::new(false);
-    let service = service_fn(|request| {
+    let service = service_fn(|request: Request<_>| {
+        half_close.begin_request(routes::outlasts_half_close(request.uri().path()));
         has_request.store(true, Ordering::Relaxed);
         // A pipelined request needs no further read.
         slot.set_receiving();
         async move {
             let mut responding = pin!(routes::respond(state, peer, slot, request));
-            let response = if let Ok(response) = timeout(PROBE_DELAY, &mut responding).await {
+            let mut response = if let Ok(response) = timeout(PROBE_DELAY, &mut responding).await {
                 response
             } else {
                 probe(true);
@@ -157,6 +164,9 @@ async fn serve_http(
                 probe(false);
                 response
             };
+            if half_close.finish_request() {
+                response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+            }
             slot.set_idle();
             Ok::<_, !>(response)
         }
@@ -166,7 +176,7 @@ async fn serve_http(
             .timer(TokioTimer::new())
             .header_read_timeout(IDLE_TIMEOUT)
             .max_buf_size(HEAD_LEN)
-            .serve_connection(TokioIo::new(transport), service)
+            .serve_connection(TokioIo::new(Tolerant(transport, half_close)), service)
     );
     let silent = async {
         sleep_until(deadline).await;
@@ -188,10 +198,11 @@ async fn serve_http(
 /// Completes after the peer has closed its side.
 ///
 /// hyper normally detects that first, but it stops reading once any bytes follow the current request.
-async fn disconnected(socket: &TcpStream) {
+async fn disconnected(socket: &TcpStream, half_close: &HalfClose) {
     loop {
         sleep(DISCONNECT_CHECK).await;
-        if socket.ready(Interest::READABLE).await.map_or(true, tokio::io::Ready::is_read_closed) {
+        let is_closed = socket.ready(Interest::READABLE).await.map_or(true, tokio::io::Ready::is_read_closed);
+        if is_closed && !half_close.is_allowed() {
             return;
         }
     }

@@ -41,8 +41,16 @@ async fn exchange_with(state: State, request: &str, probe: &(dyn Fn(bool) + Sync
     let (mut client, mut server) = tokio::io::duplex(4096);
     client.write_all(request.as_bytes()).await.unwrap();
     let (slot, start) = (state.connections.admit().await, Instant::now());
-    let _ =
-        serve_http(&mut server, ([127, 0, 0, 1], 1).into(), &slot, &state, start + READ_TIMEOUT, probe).await;
+    let _ = serve_http(
+        &mut server,
+        ([127, 0, 0, 1], 1).into(),
+        &slot,
+        &state,
+        start + READ_TIMEOUT,
+        probe,
+        &HalfClose::default(),
+    )
+    .await;
     drop(server);
     let mut response = String::new();
     client.read_to_string(&mut response).await.unwrap();
@@ -79,7 +87,17 @@ async fn a_body_without_memory_gets_503_rather_than_400() {
     let request = "POST /v1/renew HTTP/1.1\r\nHost: localhost\r\nContent-Length: 9000\r\n\r\n{";
     let mut transport = tokio::io::join(request.as_bytes().chain(NoMemory), Vec::new());
     let deadline = Instant::now() + READ_TIMEOUT;
-    serve_http(&mut transport, ([127, 0, 0, 1], 1).into(), &slot, &state, deadline, &|_| {}).await.unwrap();
+    serve_http(
+        &mut transport,
+        ([127, 0, 0, 1], 1).into(),
+        &slot,
+        &state,
+        deadline,
+        &|_| {},
+        &HalfClose::default(),
+    )
+    .await
+    .unwrap();
     let response = String::from_utf8_lossy(transport.writer());
     assert!(response.starts_with("HTTP/1.1 503") && response.contains("no memory"), "{response}");
 }

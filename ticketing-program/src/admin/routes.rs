@@ -68,17 +68,9 @@ pub(super) async fn handle(
 }
 
 async fn respond(state: &Arc<State>, exchange: &Exchange, request: Request<Incoming>) -> Result<ApiResponse> {
-    let credentials = state.credentials();
-    check_host(request.headers(), true)
-        .map_err(|_| ApiError(StatusCode::BAD_REQUEST, "send exactly one valid Host header".to_owned()))?;
-    let host = check_host(request.headers(), !credentials.token.is_empty())?;
     let path = request.uri().path();
     let is_read = matches!(*request.method(), Method::GET | Method::HEAD);
-    if let Some((content_type, content)) = web::file(path).filter(|_| is_read) {
-        // Static files reveal nothing about this server, so other sites may link to them.
-        return Ok(with_type(StatusCode::OK, content_type, content));
-    }
-    check_page(request.headers(), host)?;
+    // Health checks often send no `Host`, or an arbitrary one.
     match path {
         "/livez" if is_read => return Ok(text(StatusCode::OK, "live\n")),
         "/readyz" if is_read => {
@@ -90,8 +82,18 @@ async fn respond(state: &Arc<State>, exchange: &Exchange, request: Request<Incom
                 false => text(StatusCode::SERVICE_UNAVAILABLE, &format!("not ready{remark}\n")),
             });
         }
-        _ => check_token(request.headers(), &credentials.token, &credentials.read_token, is_read)?,
+        _ => {}
     }
+    let credentials = state.credentials();
+    check_host(request.headers(), true)
+        .map_err(|_| ApiError(StatusCode::BAD_REQUEST, "send exactly one valid Host header".to_owned()))?;
+    let host = check_host(request.headers(), !credentials.token.is_empty())?;
+    if let Some((content_type, content)) = web::file(path).filter(|_| is_read) {
+        // Static files reveal nothing about this server, so other sites may link to them.
+        return Ok(with_type(StatusCode::OK, content_type, content));
+    }
+    check_page(request.headers(), host)?;
+    check_token(request.headers(), &credentials.token, &credentials.read_token, is_read)?;
     let query = Query(request.uri().query().unwrap_or_default());
     if request.method() == Method::POST && path == "/api/cluster" {
         return change_cluster(state, exchange, request).await;

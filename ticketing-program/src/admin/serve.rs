@@ -85,6 +85,8 @@ async fn serve_http(
         .max_buf_size(MAX_HEADER_LEN)
         // One request per connection lets a single deadline bound the connection's lifetime.
         .keep_alive(false)
+        // BusyBox's `nc` closes its side after the request.
+        .half_close(true)
         .serve_connection(TokioIo::new(stream), service)
         .await;
     if let Err(error) = served {

@@ -1,6 +1,7 @@
 //! The connection limit.
 
 use std::io::{ErrorKind, Read as _, Write as _};
+use std::net::Shutdown;
 
 use serde_json::json;
 
@@ -87,4 +88,23 @@ fn a_holders_connection_outlives_newer_silent_ones() {
     let _silent: Vec<_> = (0..8).map(|_| api.open("")).collect();
     api.take("sentinel");
     assert!(is_open(&holder));
+}
+
+#[test]
+fn a_half_close_drops_no_health_check_or_release() {
+    let (_server, api) = Api::start(&[]);
+    let half_closed = |request: &str| {
+        let sent = api.open(request);
+        sent.0.shutdown(Shutdown::Write).unwrap();
+        sent.text()
+    };
+    // The end of the input races with the request.
+    for _ in 0..50 {
+        assert!(half_closed("GET /readyz HTTP/1.0\r\n\r\n").starts_with("HTTP/1.0 200"));
+        let body = json!({"key": "k", "token": api.take("k")["token"]});
+        assert!(half_closed(&post("release", &body.to_string())).contains(r#""released":true"#));
+    }
+    let _held = api.take("k");
+    assert_eq!(half_closed(&post("acquire", r#"{"key": "k", "wait": 600}"#)), "");
+    api.await_waiters(0);
 }
