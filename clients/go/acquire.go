@@ -36,10 +36,10 @@ func (c *Client) AcquireAll(ctx context.Context, keys []string, options Options)
 }
 
 func (c *Client) acquire(ctx context.Context, keys []string, options Options) (*Ticket, error) {
+	keys = distinct(keys)
 	if err := options.normalize(keys); err != nil {
 		return nil, err
 	}
-	keys = slices.Clone(keys)
 	running := c.calls.add(keys)
 	defer c.calls.remove(keys, running)
 	a := &acquisition{client: c, keys: keys, options: options}

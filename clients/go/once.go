@@ -91,9 +91,10 @@ func (c *Client) Once(
 	return j.run(ctx, c)
 }
 
-// OncePer is like [Client.Once], with the start of the current period as the number. The period is a whole
+// OncePer is like [Client.Once], with the number of the current period. The period is a whole
 // number of seconds. Periods of up to an hour follow UTC, and longer ones the wall clock of options.Zone.
-// Weeks start on Monday.
+// Weeks start on Monday. The number is the period's start in Unix seconds, plus the zone's UTC offset if the
+// period is over an hour.
 //
 // If the checkpoint is more than a period and a minute ahead of the clock, the error matches [ErrClockAhead].
 // If options.Zone is [time.Local], or nil for a period of over an hour, the error matches [ErrInvalid].

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"os"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -50,10 +51,26 @@ var defaultLabel = sync.OnceValue(func() string {
 })
 
 func checkKey(key string) error {
-	if key == "" || len(key) > 128 || !utf8.ValidString(key) || strings.ContainsAny(key, " \r\n") {
-		return invalid("key %q must be 1 to 128 bytes of UTF-8 without space, CR or LF", key)
+	switch {
+	case key == "":
+		return invalid("the key is empty; use 1 to 128 bytes")
+	case len(key) > 128:
+		return invalid("key %.150q has %d bytes; use 1 to 128", key, len(key))
+	case !utf8.ValidString(key):
+		return invalid("key %q is not valid UTF-8", key)
+	}
+	if at := strings.IndexAny(key, " \r\n"); at >= 0 {
+		names := map[byte]string{' ': "space", '\r': "carriage return", '\n': "line feed"}
+		return invalid("key %q has a %s; remove or replace it", key, names[key[at]])
 	}
 	return nil
+}
+
+// distinct returns a copy of keys without repetitions.
+func distinct(keys []string) []string {
+	keys = slices.Clone(keys)
+	slices.Sort(keys)
+	return slices.Compact(keys)
 }
 
 // normalize checks the options, and applies defaults and rounding.
@@ -63,7 +80,7 @@ func (o *Options) normalize(keys []string) error {
 	usable := roundUp(o.Lease)/1000*998 - timerMargin
 	switch {
 	case len(keys) < 1 || len(keys) > 16:
-		return invalid("a lock needs 1 to 16 keys, not %d", len(keys))
+		return invalid("a lock needs 1 to 16 distinct keys, not %d", len(keys))
 	case o.Wait < 0 || o.Wait > MaxWait && o.Wait != WaitForever:
 		return invalid("the wait must be from 0 to 65,535 s or WaitForever, not %v", o.Wait)
 	case o.Lease < time.Second || o.Lease > 250*time.Second:

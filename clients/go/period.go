@@ -33,7 +33,7 @@ func (s schedule) clock(t time.Time) int64 {
 	return t.Unix() + int64(offset)
 }
 
-// number returns the start of the period that a trigger at t belongs to.
+// number returns the number of the period that a trigger at t belongs to.
 func (s schedule) number(t time.Time) int64 {
 	clock := s.clock(t.Add(min(s.period/10, time.Second)))
 	length := int64(s.period / time.Second)

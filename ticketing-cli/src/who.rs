@@ -111,15 +111,15 @@ fn text(key: &str, state: &KeyState) -> String {
         if needs.is_empty() { String::new() } else { format!("; the first also needs {}", needs.join(", ")) };
     let mut lines = vec![format!("{}: {held}, {} waiting{needs}", EscapedKey(key), state.waiting)];
     if !state.holders.is_empty() {
-        lines.push(" SLOT   LIMIT      HELD  RENEWS  TOKEN             LABEL".to_owned());
+        lines.push(" SLOT   LIMIT      HELD  RENEWS      TOKEN             LABEL".to_owned());
     }
     lines.extend(state.holders.iter().map(|Holder { token, slot, limit, age, renews, label, .. }| {
         let limit = limit_name(limit.get());
         let age = span(age.as_secs_f64());
-        let renews = if *renews { "yes" } else { "no" };
+        let renews = if *renews { "yes" } else { "not so far" };
         let token = token.value();
         let line =
-            format!("{slot:>5} {limit:>7} {age:>9}  {renews:<6}  {token:<17} {}", Escaped(label.as_str()));
+            format!("{slot:>5} {limit:>7} {age:>9}  {renews:<10}  {token:<17} {}", Escaped(label.as_str()));
         line.trim_end().to_owned()
     }));
     if state.is_truncated() {

@@ -333,7 +333,7 @@ def job_problems(page: Page, server: Server) -> None:
     shows(["z/failed", "z/interrupted", *late[:18]])
     failed, interrupted, overdue = rows()[:3]
     assert re.fullmatch(r"failed\n3 failures, last 2026-..-.. ..:..:09 on .<i>web-3</i>.: .<i>Error</i>\\u\{a}\\u\{202e}.", failed[1]), failed
-    assert failed[2] == "never" and failed[5] == "1796040000\n2026-11-30 12:00:00 UTC", failed
+    assert failed[2] == "never" and failed[5] == "1796040000\n2026-11-30 12:00:00", failed
     assert interrupted[1].startswith("interrupted\nno result") and "2025-11-" in interrupted[2], interrupted
     assert overdue[1] == "overdue" and "2023-11-" in overdue[3], overdue
     assert not page.browser.find_elements(By.TAG_NAME, "i")

@@ -104,6 +104,19 @@ class Blocking(ServerTest):
         with self.other.acquire("k", label="other", **TERMS), self.assertRaisesRegex(Timeout, "held by 'other'"):
             self.locks.with_lock("k", self.fail, wait=0.012)
 
+    def test_short_wait_names_the_latest_holder(self) -> None:
+        former = Timeout(blocker=mock.sentinel.former)
+        latest, unexplained, unavailable = Timeout(blocker=mock.sentinel.latest), Timeout(), Timeout("down")
+        for first, later, raised in (
+            (former, latest, latest),
+            (former, unexplained, former),
+            (former, unavailable, former),
+            (unavailable, latest, unavailable),
+        ):
+            with mock.patch.object(Client, "_claim", side_effect=[first, later]), self.assertRaises(Timeout) as error:
+                self.locks.with_lock("k", self.fail, wait=4)
+            self.assertIs(error.exception, raised)
+
     def test_greenlet_is_stopped(self) -> None:
         program = """
             import gevent

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import os
 import time
 import unittest
@@ -142,6 +143,17 @@ class Vectors(unittest.TestCase):
                 if frame.op == "J":  # the client validates the other fields, but has no use for them
                     expected = {name: expected[name] for name in ("number", "token", "time", "label")}
                 self.assertEqual((describe(frame), data), (" ".join(expected.values()), b""))
+
+    def test_key_sets(self) -> None:
+        vectors = json.loads((VECTORS / "keys.json").read_text("utf-8").replace("MALFORMED", "\\ud800"))
+        self.assertTrue(vectors)
+        for vector in vectors:
+            terms = (vector["keys"], 0, 0, 30, 1, False, None, True, None, False, None, vector["shared"])
+            with self.subTest(vector["name"]):
+                if "error" in vector:
+                    self.assertRaisesRegex(ValueError, vector["error"], Terms.check, *terms)
+                else:
+                    self.assertEqual(len(Terms.check(*terms).keys), vector["distinct"])
 
     def test_periods(self) -> None:
         lines = [line.split() for line in (VECTORS / "periods.txt").read_text().splitlines() if line[:1].isalpha()]

@@ -57,7 +57,18 @@ function isText(value: unknown): value is string {
 /** @internal */
 export function checkKey(key: unknown): void {
   if (isText(key) && /^[^ \r\n]+$/.test(key)) return;
-  throw invalid(`key "${String(key)}" must be 1 to 128 bytes of UTF-8 without space, CR or LF`);
+  if (typeof key !== "string") throw invalid(`a key must be a string, but its type is ${typeof key}`);
+  throw invalid(`key ${JSON.stringify(key.slice(0, 150))} ${keyFault(key)}`);
+}
+
+function keyFault(key: string): string {
+  const length = Buffer.byteLength(key);
+  if (length === 0) return "is empty; use 1 to 128 bytes";
+  if (length > 128) return `has ${length} bytes; use 1 to 128`;
+  if (key.includes(" ")) return "has a space; remove or replace it";
+  if (key.includes("\n")) return "has a line feed; remove or replace it";
+  if (key.includes("\r")) return "has a carriage return; remove or replace it";
+  return "has an unpaired surrogate, which UTF-8 cannot encode";
 }
 
 /** @internal */
@@ -96,7 +107,7 @@ export function scopedTerms(key: string | readonly string[], options: LockOption
   for (const name of Object.keys(options)) {
     if (!NAMES.has(name)) throw invalid(`unknown option ${name}`);
   }
-  const keys: string[] = Array.isArray(key) ? [...key] : [key];
+  const keys: string[] = Array.isArray(key) ? [...new Set(key)] : [key];
   const { waitMs = 0, leaseMs = 30_000, minWorkBudgetMs = 0, maxHoldMs = Infinity } = options;
   const { limit = 1, shared = false, signal } = options;
   const label = options.label ?? defaultLabel();
@@ -126,7 +137,7 @@ function checkTimes({ waitMs, lease, minWorkBudgetMs, maxHoldMs, graceMs }: Term
 }
 
 function checkLock({ keys, label, limit, shared }: Terms): void {
-  if (keys.length < 1 || keys.length > 16) throw invalid(`a lock needs 1 to 16 keys, not ${keys.length}`);
+  if (keys.length < 1 || keys.length > 16) throw invalid(`a lock needs 1 to 16 distinct keys, not ${keys.length}`);
   for (const key of keys) checkKey(key);
   check(label === "" || isText(label), "the label must be at most 128 bytes of UTF-8");
   checkRange("limit", limit, 1, 65_535);

@@ -72,7 +72,7 @@ pub(crate) struct RecentArgs {
 
 /// List held locks.
 ///
-/// Prints one row for each hold. The HOLD column has SLOT/LIMIT for a hold that can share its key, `renews` if
+/// Prints one row for each hold. The HOLD column has the slot, from 0, of a hold that can share its key, `renews` if
 /// it has been renewed, and `blocks` if it is one of several holds and blocks the first waiter. A `(reserved)` key
 /// is free, but its first waiter also needs other keys.
 #[derive(Args, Debug)]

@@ -4,7 +4,7 @@ use ticketing_program::admin::{EndedHold, Lock, ReservedKey};
 use ticketing_program::{Escaped, EscapedKey};
 
 use crate::align::{max_width, padded, shortened_by, width};
-use crate::display::{limit_name, span};
+use crate::display::span;
 
 pub(super) fn head(is_wide: bool) -> String {
     let wide = wide_cells("HOLD", "LABEL", is_wide);
@@ -138,19 +138,22 @@ pub(super) fn short_reserved_line(reserved: &ReservedKey, widths: Widths) -> Str
     short_row(&reserved_times(reserved), &reserved.key, "(reserved)", "", widths)
 }
 
-/// Lists the facts that set a hold apart from a plain lock, such as `blocks, 1/3, renews`.
+/// Lists the facts that set a hold apart from a plain lock, such as `blocks, slot 1 of 3, renews`.
 pub(super) fn notes(hold: &Lock) -> String {
     let Some(sharing) = &hold.sharing else { return String::new() };
     let notes = [
         (sharing.blocks_queue && sharing.holder_count > 1).then(|| "blocks".to_owned()),
-        (sharing.limit > 1).then(|| format!("{}/{}", sharing.slot, limit_name(sharing.limit))),
+        (sharing.limit > 1).then(|| match sharing.limit {
+            u16::MAX => format!("shared slot {}", sharing.slot),
+            limit => format!("slot {} of {limit}", sharing.slot),
+        }),
         sharing.renews.then(|| "renews".to_owned()),
     ];
     notes.into_iter().flatten().collect::<Vec<_>>().join(", ")
 }
 
 fn wide_cells(notes: &str, label: &str, is_shown: bool) -> String {
-    if is_shown { format!("{notes:<19} {} ", padded(Escaped(label), 24)) } else { String::new() }
+    if is_shown { format!("{notes:<27} {} ", padded(Escaped(label), 24)) } else { String::new() }
 }
 
 /// The cells HELD, LEFT, WAITING and OLDEST.

@@ -161,7 +161,10 @@ fn a_follower_shows_every_hold_and_breaks_one() {
     eventually("the reserved key", || stdout(&locks("list --labels")).contains("(reserved)"));
     assert!(stdout(&locks("show spare")).ends_with(": set\n"));
     let text = stdout(&locks("list --labels"));
-    assert!(text.contains(" blocks, 0/2 ") && tokens.iter().all(|token| text.contains(token)), "{text}");
+    assert!(
+        text.contains(" blocks, slot 0 of 2 ") && tokens.iter().all(|token| text.contains(token)),
+        "{text}"
+    );
     let text = stdout(&locks("list --label second"));
     assert!(text.contains(&tokens[1]) && !text.contains(&tokens[0]), "{text}");
 

@@ -1,5 +1,6 @@
 //! End-to-end tests of the `ticketing` binary, with real processes and sockets.
 
+mod authorities;
 mod backups;
 mod bench;
 mod causes;
@@ -25,6 +26,7 @@ mod http;
 mod imports;
 mod input;
 mod jobs;
+mod keys;
 mod labels;
 mod leader_transfer;
 mod lease;

@@ -658,7 +658,7 @@ fn top_shows_every_hold_and_reserved_keys() {
     }
     let _set = crate::sharing::queue(&server, "spare", &["--key", "gpu"]);
     let session = Session::start(&[env!("CARGO_BIN_EXE_ticketing"), "top", "--admin", &admin], &server);
-    for text in ["lenient [blocks, 0/3]", "strict [blocks, 1/2]", "(reserved)"] {
+    for text in ["lenient [blocks, slot 0 of 3]", "strict [blocks, slot 1 of 2]", "(reserved)"] {
         session.wait_for(text);
     }
 }

@@ -364,7 +364,8 @@ impl Scope {
             }
             // The try's timeout has finished a request ID that the caller chose.
             (Err(error), Step::Queue(timeout)) if error.is_timeout() || error == AcquireError::Finished => {
-                self.miss(timeout.clone());
+                let has_later_blocker = error.blocker().is_some() && timeout.unreached().is_none();
+                self.miss(if has_later_blocker { error } else { timeout.clone() });
             }
             (Err(error), _) => self.miss(error),
         }

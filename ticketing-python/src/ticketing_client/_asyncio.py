@@ -336,10 +336,13 @@ class AsyncClient(BaseClient):
     async def _acquire_any(self, acquires: Iterator[Acquire], scope: Scope) -> AsyncTicket:
         try:
             return await self._claim(next(acquires), _current_owner(), scope)
-        except Timeout:  # the first timeout names the blocker, which a very short wait cannot learn
+        except Timeout as first:
             for acquire in acquires:
-                with suppress(Timeout):
+                try:
                     return await self._claim(acquire, _current_owner(), scope)
+                except Timeout as later:
+                    if later.blocker and not first.unreached:  # a very short wait learns no blocker (SC-1)
+                        raise later from None
             raise
 
     async def _acquire(self, check: Callable[[], Terms], owner: object, use: _Use | None = None) -> AsyncTicket:

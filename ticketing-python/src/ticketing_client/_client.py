@@ -150,7 +150,9 @@ class Client(BaseClient):
         zone: str | tzinfo | None = None,
         **options: Any,
     ) -> object:
-        """Calls `once` with the start of the current period as the number. A decorator derives it at each call.
+        """Calls `once` with the number of the current period. A decorator derives it at each call.
+
+        The number is the period's start in Unix seconds, plus the zone's UTC offset if the period is over an hour.
 
         Args:
             period: A whole number of seconds. Periods of up to an hour follow UTC, and longer ones the wall clock.
@@ -291,10 +293,13 @@ class Client(BaseClient):
     def _acquire_any(self, acquires: Iterator[Acquire], scope: Scope) -> Ticket:
         try:
             return self._claim(next(acquires), scope)
-        except Timeout:  # the first timeout names the blocker, which a very short wait cannot learn
+        except Timeout as first:
             for acquire in acquires:
-                with suppress(Timeout):
+                try:
                     return self._claim(acquire, scope)
+                except Timeout as later:
+                    if later.blocker and not first.unreached:  # a very short wait learns no blocker (SC-1)
+                        raise later from None
             raise
 
     def _acquire(self, terms: Terms) -> Ticket:

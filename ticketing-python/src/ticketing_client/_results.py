@@ -186,7 +186,7 @@ class InvalidKeyCount(AcquireError, ValueError):
     """A key set does not have 1 to 16 distinct keys. Nothing was sent."""
 
     def __init__(self, count: int) -> None:
-        super().__init__(f"a key set must have 1 to 16 keys, not {count}")
+        super().__init__(f"a key set must have 1 to 16 distinct keys, not {count}")
         self.count = count
 
 

@@ -24,6 +24,7 @@ on_each_adapter! {
     a_cancelled_call_drops_its_work_before_the_release,
     closing_stops_the_work_and_waits_for_its_release,
     a_short_wait_takes_a_free_key_and_names_the_holder_of_a_taken_one,
+    a_short_wait_names_the_latest_holder,
 }
 
 fn loss_of<T, E>(result: Result<T, LockError<E>>) -> Option<(Loss, Option<E>)> {
@@ -111,6 +112,26 @@ async fn a_short_wait_takes_a_free_key_and_names_the_holder_of_a_taken_one(adapt
     });
     let error = soon(call).await.unwrap_err();
     assert_matches!(error, LockError::Work(LockError::Acquire(AcquireError::Blocked { .. })));
+}
+
+async fn a_short_wait_names_the_latest_holder(adapter: Adapter) {
+    let server = Running::start(Adapter::Mio);
+    let client = connect(adapter, &server);
+    let other = connect(adapter, &server);
+    let await_waiters = async |count| while other.holders("k").await.unwrap().waiting < count {};
+    let former = soon(other.acquire_with(&["k"], &options().label("former"))).await.unwrap();
+    let latest = other.acquire_with(&["k"], &options().label("latest"));
+    soon(await_waiters(1)).await;
+    let short = options().explain_timeout().wait(Duration::from_millis(4900));
+    let hand_over = async {
+        await_waiters(2).await;
+        drop(former);
+        latest.await.unwrap()
+    };
+    let (result, _held) =
+        tokio::join!(client.with_lock(&["k"], &short, async |_| Ok::<_, !>(())), soon(hand_over));
+    let error = result.unwrap_err().to_string();
+    assert!(error.contains("latest"), "{error}");
 }
 
 fn blocking(server: &Running) -> ticketing_mio::Client {

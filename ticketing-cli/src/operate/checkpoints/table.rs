@@ -91,8 +91,13 @@ fn last_success(entry: &Entry) -> String {
     if success == 0 && !is_untimed { "never".to_owned() } else { timestamp(success) }
 }
 
-/// Shows a number as a time if it is near the time of its run, as those of schedules and periods are.
+/// Shows a number as a time if it is near the time of its run, as those of schedules and periods are. The time has no
+/// zone, because the number of a long period is a reading of its zone's wall clock.
 fn number(entry: &Entry) -> String {
     let near = entry.time.saturating_sub(366 * DAY).max(LEAST_TIME)..=entry.time.saturating_add(DAY);
-    if near.contains(&entry.number) { timestamp(entry.number) } else { entry.number.to_string() }
+    if near.contains(&entry.number) {
+        timestamp(entry.number).replace('Z', "")
+    } else {
+        entry.number.to_string()
+    }
 }

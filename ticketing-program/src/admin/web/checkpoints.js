@@ -97,10 +97,13 @@ function show(page) {
   return find("job-prefix").value ? "No jobs match this search." : "None.";
 }
 
-/** Adds the time to a number that is near the time of its run, as those of schedules and periods are. */
+/**
+ * Adds the time to a number that is near the time of its run, as those of schedules and periods are. The time has no
+ * zone, because the number of a long period is a reading of its zone's wall clock.
+ */
 function number(job) {
   const isTime = job.number >= 1e9 && job.number >= job.time - 366 * DAY && job.number <= job.time + DAY;
-  return isTime ? `${job.number}\n${date(job.number, { timeZone: "UTC" })} UTC` : job.number;
+  return isTime ? `${job.number}\n${date(job.number, { timeZone: "UTC" })}` : job.number;
 }
 
 function turnTo(stack) {

@@ -121,8 +121,9 @@ public final class Client implements AutoCloseable {
     }
 
     /**
-     * Like {@link #once}, with the start of the current period as the number. Periods of up to an hour follow
-     * UTC, and longer ones the {@linkplain OnceOptions#zone wall clock}. Weeks start on Monday.
+     * Like {@link #once}, with the number of the current period. Periods of up to an hour follow
+     * UTC, and longer ones the {@linkplain OnceOptions#zone wall clock}. Weeks start on Monday. The number
+     * is the period's start in Unix seconds, plus the zone's UTC offset if the period is over an hour.
      *
      * @param period a whole number of seconds
      * @throws TicketingException.ClockAhead if the checkpoint is too far ahead of this host's clock
@@ -153,7 +154,8 @@ public final class Client implements AutoCloseable {
 
     /** Waits for up to 16 keys, which are granted together or not at all. */
     public Ticket acquire(Collection<String> keys, LockOptions options) throws InterruptedException {
-        return Acquisition.acquire(session, List.copyOf(keys), options.forTicket(), Call.NEVER, true);
+        return Acquisition.acquire(session, LockOptions.distinct(keys),
+                options.forTicket(), Call.NEVER, true);
     }
 
     /** Makes one attempt, ignoring the wait in the options. The result is empty if the lock is held. */

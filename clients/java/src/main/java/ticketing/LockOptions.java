@@ -2,6 +2,8 @@ package ticketing;
 
 import java.nio.charset.StandardCharsets;
 import java.time.Duration;
+import java.util.Collection;
+import java.util.LinkedHashSet;
 import java.util.List;
 import java.util.function.Consumer;
 
@@ -115,7 +117,7 @@ public final class LockOptions {
     /** Checks the options together. It builds a message only on failure, as every acquire calls it. */
     void checkWith(List<String> keys) {
         if (keys.isEmpty() || keys.size() > 16) {
-            throw new IllegalArgumentException("a lock needs 1 to 16 keys, not " + keys.size());
+            throw new IllegalArgumentException("a lock needs 1 to 16 distinct keys, not " + keys.size());
         }
         keys.forEach(LockOptions::checkKey);
         // The server deducts 0.2% for clock drift.
@@ -161,10 +163,33 @@ public final class LockOptions {
     }
 
     static void checkKey(String key) {
-        if (key.isEmpty() || !isText(key) || key.contains(" ") || key.contains("\r") || key.contains("\n")) {
-            throw new IllegalArgumentException(
-                    "key \"" + key + "\" must be 1 to 128 bytes of UTF-8 without space, CR or LF");
+        String fault = keyFault(key);
+        if (fault != null) {
+            String shown = key.substring(0, Math.min(key.length(), 150)).replace("\r", "\\r").replace("\n", "\\n");
+            throw new IllegalArgumentException("key \"" + shown + "\" " + fault);
         }
+    }
+
+    private static String keyFault(String key) {
+        if (key.isEmpty()) {
+            return "is empty; use 1 to 128 bytes";
+        } else if (key.contains(" ")) {
+            return "has a space; remove or replace it";
+        } else if (key.contains("\n")) {
+            return "has a line feed; remove or replace it";
+        } else if (key.contains("\r")) {
+            return "has a carriage return; remove or replace it";
+        } else if (isText(key)) {
+            return null;
+        }
+        int length = key.getBytes(StandardCharsets.UTF_8).length;
+        return length > 128 ? "has " + length + " bytes; use 1 to 128"
+                : "has an unpaired surrogate, which UTF-8 cannot encode";
+    }
+
+    /** Returns an immutable copy of the keys without repetitions. */
+    static List<String> distinct(Collection<String> keys) {
+        return List.copyOf(keys.size() > 1 ? new LinkedHashSet<>(keys) : keys);
     }
 
     /** Encoding replaces an unpaired surrogate. */

@@ -22,7 +22,7 @@ record Period(long seconds, ZoneId zone) {
         return new Period(length.getSeconds(), zone);
     }
 
-    /** Returns the start of the period. A trigger that fires slightly early belongs to the coming one. */
+    /** Returns the number of the period. A trigger that fires slightly early belongs to the coming one. */
     long numberAt(Instant time) {
         check(Math.abs(time.getEpochSecond()) <= Once.MAX_NUMBER, "the time " + time + " is out of range");
         long local = local(time.plusMillis(Math.min(seconds, 10) * 100));

@@ -62,7 +62,8 @@ final class Scope implements AutoCloseable {
 
     /** Waits for a ticket that has a grace. */
     Ticket acquire(Collection<String> keys, LockOptions options) throws InterruptedException {
-        return Acquisition.acquire(session, List.copyOf(keys), options.forScope(), Call.NEVER, true);
+        return Acquisition.acquire(session, LockOptions.distinct(keys),
+                options.forScope(), Call.NEVER, true);
     }
 
     /** Runs the work on this thread, and then releases the lock. */
