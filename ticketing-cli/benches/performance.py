@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Runs the benchmarks, and updates docs/internals/performance.md and the figures on the other pages.
+"""Runs the benchmarks, and updates docs/internals/performance.md.
 
 Builds the programs that it is not given. "Regenerate the tables" on that page lists the prerequisites. A section that
 fails keeps its earlier results.
@@ -50,7 +50,7 @@ def main(words: list[str]) -> None:
     parser.add_argument("--program", type=absolute, help="use this `ticketing` binary")
     parser.add_argument("--minimal", type=absolute, help="use this `ticketing-mio` binary")
     parser.add_argument("--tools", type=absolute, help="directory with the built examples of ticketing-testkit")
-    parser.add_argument("--from", dest="earlier", type=Path, help="regenerate the pages from this results file")
+    parser.add_argument("--from", dest="earlier", type=Path, help="regenerate the page from this results file")
     options = parser.parse_args(words)
     if options.rounds < 1 or not options.seconds > 0:
         parser.error("--rounds and --seconds must be positive")

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import functools
+import os
 import shutil
 import sys
 from pathlib import Path
@@ -53,6 +54,17 @@ def java(tree: Path) -> Command:
     main = sources / "test/java/ticketing/Bench.java"
     output("javac", "-cp", GSON, "-d", classes, *sources.glob("main/java/ticketing/*.java"), main)
     return ["java", "-cp", f"{classes}:{GSON}", "ticketing.Bench"]
+
+
+@functools.cache
+def jedis() -> Command:
+    """Builds the same load generator with the Jedis that `JEDIS_CLASSPATH` names."""
+    if not (jars := os.environ.get("JEDIS_CLASSPATH")):
+        raise FileNotFoundError("set JEDIS_CLASSPATH to the jars of Jedis and its dependencies")
+    classes = empty_directory(ROOT, "jedis")
+    path = f"{classes}:{java(ROOT)[2]}:{jars}"
+    output("javac", "-cp", path, "-d", classes, ROOT / "clients/java/bench/JedisBench.java")
+    return ["java", "-cp", path, "ticketing.JedisBench"]
 
 
 @functools.cache

@@ -66,13 +66,6 @@ def python(lab: Lab) -> Report:
 
 def java(lab: Lab) -> Report:
     _, http = with_http(lab)
-    ours = lab.generator(generators.java(ROOT), "ticketing", http, warm_up=generators.JAVA_WARM_UP)
-    loads = [ours, lab.generator(generators.go(ROOT), "ticketing", http)]
-    results = compare(lab, "Standalone, Java", "The Go client", loads).results
-    rows = []
-    for tasks in COUNTS:
-        name = with_tasks("Standalone, Java", tasks)
-        samples, baseline = results[name], results[f"{name}: other"]
-        rows.append([name, rate(samples), f"{median(samples, 'cpu_us'):.0f}", ratio(samples, baseline)])
-    head = ["Client", "Operations/s", "Client CPU per operation (µs)", "Ratio to the Go library"]
-    return Report(results, table(head, rows))
+    sides = [(generators.java(ROOT), "ticketing", http), (generators.jedis(), "redis", redis(lab))]
+    loads = [lab.generator(*side, warm_up=generators.JAVA_WARM_UP) for side in sides]
+    return against_redis(lab, "Java", "Jedis", loads)

@@ -1,4 +1,4 @@
-"""Stores results in docs/internals/performance.json, and copies their reports into the pages."""
+"""Stores results in docs/internals/performance.json, and copies their reports into the page beside it."""
 
 from __future__ import annotations
 
@@ -17,8 +17,6 @@ from .rounds import Report, Results, table
 
 PAGE = ROOT / "docs/internals/performance.md"
 RESULTS = PAGE.with_suffix(".json")
-COMPARISON = ROOT / "docs/comparison.md"
-OTHER_PAGES = {"minimal": ROOT / "docs/minimal-hosts.md"}
 
 
 class Section(TypedDict):
@@ -31,8 +29,8 @@ class Section(TypedDict):
 def section(lab: Lab, report: Report) -> Section:
     cpu = re.search(r"model name\s*: (.*)", Path("/proc/cpuinfo").read_text())
     machine = f"{cpu[1] if cpu else platform.machine()}, {os.cpu_count()} cores, Linux {platform.release()}"
-    rounds = f"{lab.rounds} rounds of {lab.seconds:g} s"
-    conditions = f"Ticketing {version(lab.program)}, measured on {time.strftime('%Y-%m-%d')} in {rounds}: {machine}."
+    rounds = f"The default is {lab.rounds} rounds of {lab.seconds:g} s."
+    conditions = f"Ticketing {version(lab.program)}, measured on {time.strftime('%Y-%m-%d')}: {machine}. {rounds}"
     return Section(conditions=conditions, report=report.text, comparisons=report.comparisons, results=report.results)
 
 
@@ -40,12 +38,12 @@ def load(path: Path = RESULTS) -> dict[str, Section]:
     return dict(json.loads(path.read_text())) if path.exists() else {}
 
 
-def fill(path: Path, name: str, text: str, end: str = "end") -> None:
+def fill(name: str, text: str) -> None:
     """Replaces the text between `<!-- name -->` and the next `<!-- end -->`."""
-    before, start, rest = path.read_text().partition(f"<!-- {name} -->\n")
-    if f"<!-- {end} -->" not in rest:
-        raise SystemExit(f"{path} lacks the line <!-- {name} --> or <!-- {end} -->")
-    path.write_text(f"{before}{start}\n{text}\n\n{rest[rest.index(f'<!-- {end} -->') :]}")
+    before, start, rest = PAGE.read_text().partition(f"<!-- {name} -->\n")
+    if "<!-- end -->" not in rest:
+        raise SystemExit(f"{PAGE} lacks the line <!-- {name} --> or <!-- end -->")
+    PAGE.write_text(f"{before}{start}\n{text}\n\n{rest[rest.index('<!-- end -->') :]}")
 
 
 def save(sections: dict[str, Section], names: Iterable[str]) -> None:
@@ -57,15 +55,9 @@ def save(sections: dict[str, Section], names: Iterable[str]) -> None:
     RESULTS.write_text("{\n" + ",\n".join(lines) + "\n}\n")
     stated = [section["conditions"] for section in sections.values()]
     usual = max(stated, key=stated.count)
-    fill(PAGE, "conditions", usual)
+    fill("conditions", usual)
     for name, section in sections.items():
-        path = OTHER_PAGES.get(name, PAGE)
-        exception = "" if path == PAGE and section["conditions"] == usual else f"\n\n{section['conditions']}"
-        fill(path, name, section["report"] + exception)
+        exception = "" if section["conditions"] == usual else f"\n\n{section['conditions']}"
+        fill(name, section["report"] + exception)
     rows = (row for section in sections.values() for row in section["comparisons"])
-    figures = table(["Ticketing", "Compared with", "Ratio of lock and unlock rates"], rows, labels=2)
-    legend = "Above 1, Ticketing is faster. Each ratio is the median and range of interleaved rounds on one machine."
-    compared = dict.fromkeys(section["conditions"] for section in sections.values() if section["comparisons"])
-    legend += "".join(f"\n{conditions}" for conditions in compared)
-    legend += "\n[Performance](internals/performance.md) has the rates and the method."
-    fill(COMPARISON, "figures begin", f"{figures}\n\n{legend}", end="figures end")
+    fill("ratios", table(["Ticketing", "Compared with", "Ratio of lock and unlock rates"], rows, labels=2))

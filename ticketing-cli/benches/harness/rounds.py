@@ -27,7 +27,7 @@ class Report:
     text: str
     """Markdown for the performance page."""
     comparisons: list[list[str]] = dataclasses.field(default_factory=list)
-    """Rows for the comparison page: Ticketing's setup, the competitor and the ratio."""
+    """Rows for the table of ratios: Ticketing's setup, the competitor and the ratio."""
 
     def joined(self, other: Report) -> Report:
         """Appends a report whose text is a table with the same columns."""

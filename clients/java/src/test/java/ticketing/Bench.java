@@ -9,6 +9,7 @@ import java.util.Scanner;
 import java.util.UUID;
 import java.util.concurrent.Callable;
 import java.util.concurrent.Executors;
+import java.util.function.Function;
 
 /**
  * Measures lock operations. Its arguments are {@code ticketing|scoped|job|semaphore|watch HOST:PORT}. For
@@ -17,7 +18,8 @@ import java.util.concurrent.Executors;
 final class Bench {
     private static final LockOptions OPTIONS = new LockOptions().waitFor(Duration.ofSeconds(10));
 
-    private interface Operation {
+    /** The work of one task. */
+    interface Operation {
         /** Runs one operation. The numbers rise from 1. */
         void run(long number) throws InterruptedException;
     }
@@ -26,30 +28,33 @@ final class Bench {
 
     public static void main(String[] args) throws Exception {
         LockOptions.check(args.length == 2, "usage: SYSTEM HOST:PORT");
-        var system = (OperatingSystemMXBean) ManagementFactory.getOperatingSystemMXBean();
-        var threads = Executors.newCachedThreadPool(Transport::daemon);
-        var input = new Scanner(System.in).useLocale(Locale.ROOT);
         try (var client = new Client(new Config().urls("http://" + args[1]))) {
-            while (input.hasNext()) {
-                int tasks = input.nextInt();
-                long length = (long) (input.nextDouble() * 1e9);
-                long cpu = system.getProcessCpuTime();
-                long start = System.nanoTime();
-                Callable<Long> task = () -> runUntil(prepare(client, args[0]), start + length);
-                long total = 0;
-                for (var count : threads.invokeAll(Collections.nCopies(tasks, task))) {
-                    total += count.get();
-                }
-                double rate = total * 1e9 / (System.nanoTime() - start);
-                double micros = (system.getProcessCpuTime() - cpu) / 1e3 / total;
-                System.out.println(
-                        String.format(Locale.ROOT, "{\"rate\": %.1f, \"cpu_us\": %.2f}", rate, micros));
-            }
+            serve(key -> prepare(client, args[0], key));
         }
     }
 
-    private static Operation prepare(Client client, String name) {
-        String key = "bench/" + UUID.randomUUID();
+    /** Answers the input lines. Each task runs the operation that {@code prepare} returns for its key. */
+    static void serve(Function<String, Operation> prepare) throws Exception {
+        var system = (OperatingSystemMXBean) ManagementFactory.getOperatingSystemMXBean();
+        var threads = Executors.newCachedThreadPool(Transport::daemon);
+        var input = new Scanner(System.in).useLocale(Locale.ROOT);
+        while (input.hasNext()) {
+            int tasks = input.nextInt();
+            long length = (long) (input.nextDouble() * 1e9);
+            long cpu = system.getProcessCpuTime();
+            long start = System.nanoTime();
+            Callable<Long> task = () -> runUntil(prepare.apply("bench/" + UUID.randomUUID()), start + length);
+            long total = 0;
+            for (var count : threads.invokeAll(Collections.nCopies(tasks, task))) {
+                total += count.get();
+            }
+            double rate = total * 1e9 / (System.nanoTime() - start);
+            double micros = (system.getProcessCpuTime() - cpu) / 1e3 / total;
+            System.out.printf(Locale.ROOT, "{\"rate\": %.1f, \"cpu_us\": %.2f}%n", rate, micros);
+        }
+    }
+
+    private static Operation prepare(Client client, String name, String key) {
         return switch (name) {
             case "ticketing" -> number -> expect(Ticket.Release.RELEASED,
                     client.acquire(key, OPTIONS).release());
@@ -76,7 +81,7 @@ final class Bench {
         };
     }
 
-    private static void expect(Object expected, Object actual) {
+    static void expect(Object expected, Object actual) {
         if (!expected.equals(actual)) {
             throw new IllegalStateException("expected " + expected + ", but got " + actual);
         }
