@@ -1,11 +1,12 @@
 """A FastAPI application whose generator dependency shares one lock between requests."""
 
 import asyncio
+import time
 from collections import defaultdict
 from typing import Annotated
 
 from fastapi import Depends, FastAPI
-from fastapi.responses import PlainTextResponse
+from fastapi.responses import PlainTextResponse, StreamingResponse
 from support import TERMS
 
 from ticketing_client import Client, LockLost, Ticket
@@ -31,6 +32,21 @@ async def work(name: str, ticket: Annotated[Ticket, Depends(locked, scope="funct
     tickets[name] = ticket
     await may_finish[name].wait()
     return ticket.token
+
+
+def export_lock():
+    with client.acquire("export", min_work_budget=5, wait=20, max_hold=600) as ticket:
+        yield ticket
+
+
+@app.get("/export")
+def export(ticket: Annotated[Ticket, Depends(export_lock)]):
+    def rows():
+        while ticket.remaining():
+            yield "row\n"
+            time.sleep(0.01)
+
+    return StreamingResponse(rows())
 
 
 @app.get("/token/{name}")

@@ -109,6 +109,15 @@ class FastApi(ServerTest):
         self.get("/finish/second")
         self.assertEqual(second.result(), (200, second_token))
 
+    def test_dependency_holds_a_stream_until_its_reader_leaves(self) -> None:
+        client = self.client(self.address)
+        with contextlib.closing(HTTPConnection(*self.listener.getsockname(), timeout=PATIENCE)) as connection:
+            connection.request("GET", "/export")
+            with connection.getresponse() as response:
+                self.assertEqual([response.readline(), response.readline()], [b"row\n"] * 2)
+                self.assert_held(client, "export")
+        until(lambda: not client.holders("export"))
+
     def test_request_on_the_holders_pool_thread_waits_its_turn(self) -> None:
         first, _ = self.start("first"), until(lambda: self.get("/token/first"))
         second = self.start("second")

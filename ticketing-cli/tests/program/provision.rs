@@ -117,7 +117,7 @@ fn a_generated_cluster_survives_a_renewal_and_the_replacement_of_a_node() {
 #[test]
 #[ignore = "restarts several nodes: .ci/full slow-tests"]
 fn the_documented_rolling_restart_waits_for_health_and_stops_at_wrong_credentials() {
-    let (_, section) = include_str!("../../../docs/operating.md").split_once("## Rolling restart").unwrap();
+    let (_, section) = include_str!("../../../docs/runbooks.md").split_once("## Rolling restart").unwrap();
     let (script, _) = section.split_once("```sh\n").unwrap().1.split_once("```").unwrap();
     let files = Evidence::new();
     let mut nodes = start_cluster(&files);

@@ -18,7 +18,7 @@ pub(super) fn warnings<'a>(
         for (kind, listed, stored) in pairs.into_iter().filter(|(_, listed, stored)| listed != stored) {
             warnings.push(format!(
                 "the cluster file gives node {id} the {kind} address {listed}, but the cluster still uses {stored}; \
-                 restore that address, or move the node by following \"Replace a node\" in docs/operating.md"
+                 restore that address, or move the node by following \"Replace a node\" in docs/runbooks.md"
             ));
         }
     }

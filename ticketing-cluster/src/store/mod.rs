@@ -188,7 +188,7 @@ fn check_not_a_copy(directory: &Path) -> io::Result<()> {
     let shown = directory.display();
     let message = format!(
         "{shown} is a copy, such as a restored backup, so this node could grant held locks again and repeat tokens. \
-         Follow \"Replace a node\" in docs/operating.md, or \"Restore a cluster\" if no quorum remains. If you have \
+         Follow \"Replace a node\" in docs/runbooks.md, or \"Restore a cluster\" if no quorum remains. If you have \
          moved the directory, run `ticketing cluster adopt --state-dir {shown}`, which is safe only if the original \
          has not run since the copy was made"
     );

@@ -47,7 +47,17 @@ fn main() -> Result<(), Box<dyn Error>> {
     let mut node = Node { server: Server::with_hub(hub), listener: Some(listener), peers: BTreeMap::new() };
     loop {
         if let Some(event) = node.server.poll_event() {
-            node.handle_event(event);
+            match event {
+                ServerEvent::Transmit(id) => node.write(id),
+                ServerEvent::ShutdownWrite(id) => node.shut_down_write(id),
+                // Retry I/O first, so that a pause of this process does not time out a client (FR-6, AD-6).
+                ServerEvent::Overdue(id) => {
+                    node.exchange(id);
+                    node.server.handle_overdue(now(), id);
+                }
+                ServerEvent::Close { connection, reason } => node.close(connection, reason),
+                _ => {}
+            }
         } else if let Some(store) = node.server.change(now(), Hub::poll_store) {
             let saved = save(&directory, store.bytes())
                 .inspect_err(|error| eprintln!("cannot save the state: {error}"));
@@ -134,26 +144,16 @@ impl Node {
         Ok(())
     }
 
-    fn handle_event(&mut self, event: ServerEvent) {
-        match event {
-            ServerEvent::Transmit(id) => self.write(id),
-            ServerEvent::ShutdownWrite(id) => {
-                // The read side reports how the connection closed.
-                self.peers.get(&id).map(|peer| peer.stream.shutdown(Shutdown::Write));
-            }
-            // Retry I/O first, so that a pause of this process does not time out a client (FR-6, AD-6).
-            ServerEvent::Overdue(id) => {
-                self.exchange(id);
-                self.server.handle_overdue(now(), id);
-            }
-            ServerEvent::Close { connection, reason } => {
-                if let Some(peer) = self.peers.remove(&connection)
-                    && reason == CloseReason::WriteStalled
-                {
-                    reset_at_close(&peer.stream);
-                }
-            }
-            _ => {}
+    fn shut_down_write(&self, id: ConnectionId) {
+        // The read side reports how the connection closed.
+        self.peers.get(&id).map(|peer| peer.stream.shutdown(Shutdown::Write));
+    }
+
+    fn close(&mut self, id: ConnectionId, reason: CloseReason) {
+        if let Some(peer) = self.peers.remove(&id)
+            && reason == CloseReason::WriteStalled
+        {
+            reset_at_close(&peer.stream);
         }
     }
 
