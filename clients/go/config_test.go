@@ -2,7 +2,6 @@ package ticketing
 
 import (
 	"bytes"
-	"encoding/pem"
 	"context"
 	"crypto/x509"
 	"encoding/pem"
@@ -151,6 +150,12 @@ func TestEveryCertificateOfAJoinedCAFileIsRead(t *testing.T) {
 			if roots, err := parseCAs(bundle); err != nil || !want.Equal(roots) {
 				t.Errorf("%q: got %v", bundle, err)
 			}
+		}
+	}
+	wide := strings.Join(strings.Split(files[1], ""), "\x00")
+	for _, skipped := range []string{files[1][1:], strings.ReplaceAll(files[1], "CERTIFICATE", "PKCS7"), wide} {
+		if roots, err := parseCAs(files[0] + "\n" + skipped); roots == nil || err == nil {
+			t.Errorf("%q: got %v, %v", skipped, roots, err)
 		}
 	}
 }

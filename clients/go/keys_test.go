@@ -1,6 +1,7 @@
 package ticketing
 
 import (
+	"context"
 	"encoding/json"
 	"errors"
 	"os"
@@ -22,13 +23,17 @@ func TestKeyVectors(t *testing.T) {
 	if err := json.Unmarshal(text, &vectors); err != nil || len(vectors) == 0 {
 		t.Fatalf("got %d vectors, %v", len(vectors), err)
 	}
+	client := newClient(t, Config{URLs: []string{"http://127.0.0.1:1"}})
+	// The keys are checked before the context.
+	ctx, cancel := context.WithCancel(context.Background())
+	cancel()
 	for _, vector := range vectors {
 		for index, key := range vector.Keys {
 			vector.Keys[index] = strings.ReplaceAll(key, "MALFORMED", "\xff")
 		}
 		keys := distinct(vector.Keys)
-		err := (&Options{Shared: vector.Shared}).normalize(keys)
-		if vector.Error == "" && (err != nil || len(keys) != vector.Distinct) {
+		_, err := client.AcquireAll(ctx, vector.Keys, Options{Shared: vector.Shared})
+		if vector.Error == "" && (!errors.Is(err, context.Canceled) || len(keys) != vector.Distinct) {
 			t.Errorf("%s: got %q, %v", vector.Name, keys, err)
 		}
 		if vector.Error != "" && (!errors.Is(err, ErrInvalid) || !strings.Contains(err.Error(), vector.Error)) {

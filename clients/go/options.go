@@ -68,9 +68,12 @@ func checkKey(key string) error {
 
 // distinct returns a copy of keys without repetitions.
 func distinct(keys []string) []string {
-	keys = slices.Clone(keys)
-	slices.Sort(keys)
-	return slices.Compact(keys)
+	seen := map[string]bool{}
+	return slices.DeleteFunc(slices.Clone(keys), func(key string) bool {
+		isRepeated := seen[key]
+		seen[key] = true
+		return isRepeated
+	})
 }
 
 // normalize checks the options, and applies defaults and rounding.

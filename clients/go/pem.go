@@ -14,7 +14,7 @@ var (
 	endMarker         = regexp.MustCompile(`(?m)^[ \t]*-----END [^-\n]*-----`)
 	indentation       = regexp.MustCompile(`(?m)^[ \t]+`)
 	beginMarker       = regexp.MustCompile(`(?m)^-----BEGIN `)
-	certificateMarker = regexp.MustCompile(`(?m)^-----(BEGIN|END) [^-\n]*CERTIFICATE-----`)
+	certificateMarker = regexp.MustCompile(`(?m)^-----(BEGIN|END) [^-\n]*(CERTIFICATE|PKCS7)-----`)
 )
 
 // certificateBlocks returns the text of each certificate in a PEM file, including the damaged ones.
@@ -49,6 +49,9 @@ func parseCAs(bundle string) (*x509.CertPool, error) {
 		}
 		roots.AddCert(certificate)
 	}
+	if roots != nil && strings.Contains(bundle, "-\x00-\x00-\x00-\x00-") {
+		damage = append(damage, errors.New("part of it is UTF-16; convert each file to UTF-8 before you join them"))
+	}
 	return roots, errors.Join(damage...)
 }
 
@@ -58,7 +61,7 @@ func parseCertificate(text string) (*x509.Certificate, error) {
 		return nil, errors.New("it is truncated or damaged; copy the file again")
 	}
 	if block.Type != "CERTIFICATE" {
-		return nil, errors.New("it has no plain BEGIN CERTIFICATE line; convert it with `openssl x509`")
+		return nil, errors.New("it has no plain BEGIN CERTIFICATE line; convert it with `openssl x509` or `openssl pkcs7`")
 	}
 	return x509.ParseCertificate(block.Bytes)
 }

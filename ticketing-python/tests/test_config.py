@@ -65,7 +65,7 @@ class Configuration(ServerTest):
         for between in ("", " ", "subject=CN = next\n", (self.files / "key").read_text().rstrip()):
             ca.write_text(other + between + pem)
             self.assertTrue(self.is_free(self.client(address, tls_ca=ca, tls_name="locks.test"), "k"))
-        for content in (b"", b"no certificate", (pem + pem[1:]).encode()):
+        for content in (b"", b"no certificate", (pem + pem[1:]).encode(), pem.encode() + pem.encode("utf-16")):
             ca.write_bytes(content)
             self.assertRaisesRegex(ConfigError, "tls_ca", self.client, address, tls_ca=ca)
 

@@ -29,6 +29,7 @@ fn unsupported_certificates_are_explained() {
         // A signature does not reveal this curve.
         ("ec -pkeyopt ec_paramgen_curve:secp256k1", "sha256", NAME, "", "unsupported key or curve"),
         (P256, "sha256", no_name, "no subjectAltName", "no subjectAltName"),
+        (P256, "sha256", "subjectAltName=URI:spiffe://a/b", "no subjectAltName", "does not match"),
     ] {
         let files = Evidence::new();
         let is_authority = "-addext basicConstraints=critical,CA:TRUE";
@@ -54,5 +55,10 @@ fn unsupported_certificates_are_explained() {
         let run = server.run_to_end(&["--tls-ca", &files.text("ca"), "k", "--", "true"]);
         assert_eq!(run.status.success(), error.is_empty(), "{authority_key}: {run:?}");
         assert!(stderr(&run).contains(error), "{authority_key}: {run:?}");
+
+        // With the CA in the chain, every fault is known.
+        files.write("cert", files.read("cert") + &files.read("ca"));
+        let check = ticketing("serve").arg("--check-config").args(tls).output().expect("it starts");
+        assert_eq!(stderr(&check).contains("certificate "), !error.is_empty(), "{authority_key}: {check:?}");
     }
 }

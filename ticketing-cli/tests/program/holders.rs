@@ -31,7 +31,7 @@ fn every_hold_is_shown_and_the_blocking_one_can_be_broken_alone() {
     let rows = fixture.objects(&["locks", "list", "--json"]);
     let columns = ["token", "slot", "limit", "blocks_queue"].map(|name| column(&rows, name));
     assert_eq!(columns, [column(&holds, "token"), json!([0, 1]), json!([3, 2]), json!([false, true])]);
-    assert!(stdout(&fixture.run(&["locks", "list", "--labels"])).contains(" blocks, 1/2 "));
+    assert!(stdout(&fixture.run(&["locks", "list", "--labels"])).contains(" blocks, slot 1 of 2 "));
     let text = stdout(&fixture.run(&["locks", "show", "gpu"]));
     assert!(
         text.contains("lenient") && text.contains("slot     1, limit 2\n  blocks   the queue\n"),

@@ -28,7 +28,9 @@ fn vectors() -> Vec<Vector> {
 impl Vector {
     fn check(&self, result: Result<usize, String>) {
         match (result, &self.error) {
-            (Err(message), Some(part)) => assert!(message.contains(part), "{}: {message}", self.name),
+            (Err(message), Some(part)) => {
+                assert!(message.to_lowercase().contains(&part.to_lowercase()), "{}: {message}", self.name)
+            }
             (result, _) => assert_eq!(result.map(Some), Ok(self.distinct), "{}", self.name),
         }
     }
@@ -45,6 +47,7 @@ fn the_cli_follows_the_vectors() {
             run.arg(OsString::from_vec(argument));
         }
         let output = run.args(["--", "printenv", "TICKETING_KEYS"]).output().expect("the program starts");
+        assert!(matches!(output.status.code(), Some(0 | 64)), "{}: {output:?}", vector.name);
         let count = String::from_utf8_lossy(&output.stdout).split(' ').count();
         vector.check(if output.status.code() == Some(64) { Err(stderr(&output)) } else { Ok(count) });
     }

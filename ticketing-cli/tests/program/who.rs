@@ -33,9 +33,9 @@ fn holders_are_listed_oldest_first_with_escaped_labels() {
     let tokens = [&first, &second].map(|hold| hold["token"].to_string());
     assert_eq!(
         [&rows[2][..2], &rows[2][3..]].concat(),
-        ["0", "2", "no", &tokens[0], r"ada\u{1b}[2J\u{a}\u{202e}"]
+        ["0", "2", "not", "so", "far", &tokens[0], r"ada\u{1b}[2J\u{a}\u{202e}"]
     );
-    assert_eq!([&rows[3][..2], &rows[3][3..]].concat(), ["1", "shared", "no", &tokens[1]]);
+    assert_eq!([&rows[3][..2], &rows[3][3..]].concat(), ["1", "shared", "not", "so", "far", &tokens[1]]);
 
     let text = stdout(&call(&server, "who", &["--json", "k"]));
     assert!(text.is_ascii(), "{text}");

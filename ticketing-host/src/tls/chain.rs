@@ -7,7 +7,7 @@ use ticketing_proto::tls::rustls::pki_types::{
     AlgorithmIdentifier, CertificateDer, InvalidSignature, ServerName, SignatureVerificationAlgorithm,
     TrustAnchor, UnixTime, alg_id,
 };
-use webpki::{EndEntityCert, Error, KeyUsage};
+use webpki::{EndEntityCert, Error, KeyUsage, anchor_from_trusted_cert};
 
 use super::CertificateFault;
 
@@ -24,27 +24,32 @@ pub(super) fn name_fault(chain: &[CertificateDer<'_>]) -> Option<CertificateFaul
     else {
         return None;
     };
-    names.presented.is_empty().then_some(CertificateFault::NoName)
+    let is_host = |name: &String| name.starts_with("DnsName") || name.starts_with("IpAddress");
+    (!names.presented.iter().any(is_host)).then_some(CertificateFault::NoName)
 }
 
 /// Returns the first certificate, counted from 1, through which no client can build a path.
 pub(super) fn first_fault(chain: &[CertificateDer<'_>], now: UnixTime) -> Option<(usize, CertificateFault)> {
-    (1..=chain.len()).find_map(|number| Some((number, path_fault(&chain[..number], now)?)))
-}
-
-/// Verifies `chain` like a client that trusts the issuer of its last certificate.
-fn path_fault(chain: &[CertificateDer<'_>], now: UnixTime) -> Option<CertificateFault> {
-    let (first, intermediates) = chain.split_first()?;
-    let last = EndEntityCert::try_from(chain.last()?).ok()?;
-    // Nobody verifies the signature of a root.
-    if !intermediates.is_empty() && last.issuer() == last.subject() {
+    // A client needs only one path.
+    if verify(chain, now) == Some(Ok(())) {
         return None;
     }
-    let issuer = [TrustAnchor {
-        subject: last.issuer().into(),
-        subject_public_key_info: UNKNOWN_KEY.into(),
-        name_constraints: None,
-    }];
+    (1..=chain.len()).find_map(|number| Some((number, verify(&chain[..number], now)?.err()?)))
+}
+
+/// Verifies `chain` like a client that trusts the issuer of its last certificate. `None` proves nothing.
+fn verify(chain: &[CertificateDer<'_>], now: UnixTime) -> Option<Result<(), CertificateFault>> {
+    let (first, rest) = chain.split_first()?;
+    let last = EndEntityCert::try_from(chain.last()?).ok()?;
+    // A root has the issuer's key, and nobody verifies its own signature.
+    let (intermediates, key) = match rest {
+        [below @ .., root] if last.issuer() == last.subject() => {
+            (below, anchor_from_trusted_cert(root).ok()?.subject_public_key_info)
+        }
+        _ => (rest, UNKNOWN_KEY.into()),
+    };
+    let issuer =
+        [TrustAnchor { subject: last.issuer().into(), subject_public_key_info: key, name_constraints: None }];
     let supported = crypto_provider().signature_verification_algorithms.all;
     let fault = OnceLock::new();
     let stand_ins: Vec<_> =
@@ -53,17 +58,18 @@ fn path_fault(chain: &[CertificateDer<'_>], now: UnixTime) -> Option<Certificate
     algorithms.extend(stand_ins.iter().map(|it| it as &dyn SignatureVerificationAlgorithm));
     let first = EndEntityCert::try_from(first).ok()?;
     let usage = KeyUsage::server_auth();
-    match first.verify_for_usage(&algorithms, &issuer, intermediates, now, usage, None, None) {
-        Ok(_) => fault.get().cloned(),
-        Err(Error::UnsupportedSignatureAlgorithmContext(_)) => Some(CertificateFault::UnsupportedSignature),
-        Err(Error::UnsupportedSignatureAlgorithmForPublicKeyContext(_)) => Some(CertificateFault::Chain {
-            cause: "its key or curve is unsupported, or did not sign".to_owned(),
-        }),
+    let fault = match first.verify_for_usage(&algorithms, &issuer, intermediates, now, usage, None, None) {
+        Ok(_) => return Some(fault.get().cloned().map_or(Ok(()), Err)),
+        Err(Error::UnsupportedSignatureAlgorithmContext(_)) => CertificateFault::UnsupportedSignature,
+        Err(Error::UnsupportedSignatureAlgorithmForPublicKeyContext(_)) => {
+            CertificateFault::Chain { cause: "its key or curve is unsupported, or did not sign".to_owned() }
+        }
         // A client may not need the certificate, and each one's own faults are reported separately.
-        Err(Error::UnknownIssuer | Error::CertExpired { .. } | Error::CertNotValidYet { .. }) => None,
-        Err(_) if intermediates.is_empty() => None,
-        Err(error) => Some(CertificateFault::Chain { cause: error.to_string() }),
-    }
+        Err(Error::UnknownIssuer | Error::CertExpired { .. } | Error::CertNotValidYet { .. }) => return None,
+        Err(_) if rest.is_empty() => return None,
+        Err(error) => CertificateFault::Chain { cause: error.to_string() },
+    };
+    Some(Err(fault))
 }
 
 /// Accepts any signature by a CA that is not in the chain, and infers the size of its key from the signature's length.

@@ -233,7 +233,11 @@ pub enum PemFault {
     Base64,
     /// A certificate that does not start with a plain `BEGIN CERTIFICATE` line.
     #[error(
-        "a certificate has no `BEGIN CERTIFICATE` line; `openssl x509` converts a TRUSTED CERTIFICATE to that form"
+        "a certificate lacks its `BEGIN CERTIFICATE` or `END CERTIFICATE` line; copy it again, or convert it with \
+         `openssl x509` or `openssl pkcs7 -print_certs`"
     )]
     Skipped,
+    /// Some of the text is UTF-16, as after files with different encodings were joined.
+    #[error("part of it is UTF-16; convert each file to UTF-8 before you join them")]
+    Utf16,
 }

@@ -8,11 +8,16 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use super::error::{PemFault, PemInput, TlsConfigError};
 use super::normalize::normalize_pem;
 
+const UTF_16_MARKER: &[u8] = b"-\0-\0-\0-\0-";
+
 /// Returns all certificates in order, skipping other blocks.
 ///
 /// # Errors
 /// Fails if the text is malformed or has no certificate.
 pub fn certificates(input: PemInput, text: &[u8]) -> Result<Vec<CertificateDer<'static>>, TlsConfigError> {
+    if contains(text, UTF_16_MARKER) {
+        return Err(TlsConfigError::MalformedPem { input, fault: PemFault::Utf16 });
+    }
     let text = normalize_pem(text);
     let certificates: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&text).collect();
     let certificates = certificates.map_err(|error| {
@@ -23,12 +28,17 @@ pub fn certificates(input: PemInput, text: &[u8]) -> Result<Vec<CertificateDer<'
     if certificates.is_empty() {
         return Err(TlsConfigError::NoCertificate { input });
     }
-    // The parser skips a certificate with another label, or with a damaged `BEGIN` line.
-    let is_end = |line: &&[u8]| line.starts_with(b"-----END ") && line.ends_with(b"CERTIFICATE-----");
-    if text.split(|&byte| byte == b'\n').filter(is_end).count() > certificates.len() {
+    // The parser skips a certificate with another label, or with a damaged or missing marker.
+    if count_markers(&text, b"-----BEGIN ").max(count_markers(&text, b"-----END ")) > certificates.len() {
         return Err(TlsConfigError::MalformedPem { input, fault: PemFault::Skipped });
     }
     Ok(certificates)
+}
+
+/// Counts the lines that begin with `start` and mark certificates in any format.
+fn count_markers(text: &[u8], start: &[u8]) -> usize {
+    let markers = text.split(|&byte| byte == b'\n').filter(|line| line.starts_with(start));
+    markers.filter(|line| line.ends_with(b"CERTIFICATE-----") || line.ends_with(b"PKCS7-----")).count()
 }
 
 /// Returns the first private key, skipping other blocks.

@@ -27,6 +27,22 @@ fn chain_and_key_load_despite_other_file_content() {
 }
 
 #[test]
+fn no_certificate_is_skipped() {
+    let Identity { certificate, key } = identity();
+    let wide: String = certificate.chars().flat_map(|character| [character, '\0']).collect();
+    for (second, fault) in [
+        (certificate[1..].to_owned(), PemFault::Skipped),
+        (format!("{}\n{key}", &certificate[..92]), PemFault::Skipped),
+        (certificate.replace("CERTIFICATE", "TRUSTED CERTIFICATE"), PemFault::Skipped),
+        (certificate.replace("CERTIFICATE", "PKCS7"), PemFault::Skipped),
+        (wide, PemFault::Utf16),
+    ] {
+        let error = TlsConfigError::MalformedPem { input: PemInput::CertificateChain, fault };
+        assert_eq!(server(&format!("{certificate}{second}"), &key), Err(error), "{second}");
+    }
+}
+
+#[test]
 fn errors_identify_missing_or_malformed_input() {
     let Identity { certificate, key } = identity();
     let (chain, key_input) = (PemInput::CertificateChain, PemInput::Key);

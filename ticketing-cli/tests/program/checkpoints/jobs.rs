@@ -88,7 +88,7 @@ fn listings_show_each_state_and_a_failed_at_most_once_run_is_no_success() {
             r"no result from the run started 2020-09-13T12:00:00Z on host\u{a}1",
             "overdue never 2020-09-13T13:00:00Z 0 overdue",
             r"1 failure, last 2020-09-13T12:00:00Z on host\u{a}1: exit code 3\u{1b}",
-            r"ok 2020-09-13T12:00:05Z 2100-03-01T00:00:00Z 2020-09-13T12:00:00Z a-ok host\u{a}1",
+            r"ok 2020-09-13T12:00:05Z 2100-03-01T00:00:00Z 2020-09-13T12:00:00 a-ok host\u{a}1",
             r"running never - 2026122701 b-running host\u{a}1",
             r"no result from the run started 2020-09-13T12:00:00Z on host\u{a}1",
         ]

@@ -101,7 +101,7 @@ fn a_half_close_drops_no_health_check_or_release() {
     // The end of the input races with the request.
     for _ in 0..50 {
         assert!(half_closed("GET /readyz HTTP/1.0\r\n\r\n").starts_with("HTTP/1.0 200"));
-        let body = json!({"key": "k", "token": api.take("k")["token"]});
+        let body = json!({"key": "k", "token": api.take("k")});
         assert!(half_closed(&post("release", &body.to_string())).contains(r#""released":true"#));
     }
     let _held = api.take("k");

@@ -1,8 +1,8 @@
 //! Queueing, promotion and the removal of waiters.
 //!
 //! A request for several keys joins all their queues in one step. It is granted once it is first in each and
-//! all keys are free. The queues therefore share one order, which rules out deadlock and starvation. A key
-//! that is free in the meantime counts as used, so later requests queue behind.
+//! all keys are free. The queues therefore share one order, so waiting requests cannot deadlock or starve each
+//! other. A key that is free in the meantime counts as used, so later requests queue behind.
 
 use alloc::vec::Vec;
 use core::time::Duration;

@@ -15,7 +15,7 @@ final class CaFile {
     private static final Pattern BOUNDARY = Pattern.compile("(?m)^(?=-----BEGIN )");
     private static final Pattern END = Pattern.compile("(?m)^[ \\t]*-----END [^-\\n]*-----");
     private static final Pattern CERTIFICATE =
-            Pattern.compile("(?m)^-----(BEGIN|END) [^-\\n]*CERTIFICATE-----");
+            Pattern.compile("(?m)^-----(BEGIN|END) [^-\\n]*(CERTIFICATE|PKCS7)-----");
     /** The JDK's errors quote the marker lines of any other block, which can contain a key. */
     private static final Pattern WHOLE =
             Pattern.compile("-----BEGIN ([^-\\n]*)-----\\s[\\w+/=\\s]*-----END \\1-----\\s*");
@@ -28,21 +28,30 @@ final class CaFile {
     static List<Certificate> parse(byte[] content) throws CertificateException {
         var factory = CertificateFactory.getInstance("X.509");
         var certificates = new ArrayList<Certificate>();
-        for (String block : certificateBlocks(new String(content, ISO_8859_1))) {
+        String text = new String(content, ISO_8859_1);
+        for (String block : certificateBlocks(text)) {
             String name = "certificate " + (certificates.size() + 1);
             if (!WHOLE.matcher(block).matches()) {
                 throw new CertificateException(name + " is truncated or damaged; copy the file again");
             }
             try {
-                certificates.add(factory.generateCertificate(new ByteArrayInputStream(block.getBytes(ISO_8859_1))));
+                var input = new ByteArrayInputStream(block.getBytes(ISO_8859_1));
+                certificates.addAll(factory.generateCertificates(input));
             } catch (CertificateException e) {
                 throw new CertificateException(name + ": " + e.getMessage(), e);
             }
         }
-        return certificates.isEmpty() ? parseOtherFormat(factory, content) : certificates;
+        if (certificates.isEmpty()) {
+            return parseOtherFormat(factory, content);
+        }
+        if (text.contains("-\0-\0-\0-\0-")) {
+            throw new CertificateException(
+                    "part of it is UTF-16; convert each file to UTF-8 before you join them");
+        }
+        return certificates;
     }
 
-    /** The JDK also reads DER and PKCS #7. Its error is omitted, because it can quote the file. */
+    /** The JDK also reads DER. Its error is omitted, because it can quote the file. */
     private static List<Certificate> parseOtherFormat(CertificateFactory factory, byte[] content)
             throws CertificateException {
         List<Certificate> certificates;

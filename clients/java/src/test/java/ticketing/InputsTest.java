@@ -18,6 +18,7 @@ import java.util.List;
 import javax.net.ssl.TrustManagerFactory;
 import javax.net.ssl.X509TrustManager;
 import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.function.Executable;
 
 class InputsTest {
     private static final String KEY = "-----BEGIN PRIVATE KEY-----\nc2VjcmV0\n-----END PRIVATE KEY-----";
@@ -36,14 +37,17 @@ class InputsTest {
         String text = Files.readString(Path.of("../../conformance/vectors/keys.json"));
         Vector[] vectors = new Gson().fromJson(text.replace("MALFORMED", "\ud800"), Vector[].class);
         assertNotEquals(0, vectors.length);
+        // The keys are checked before the client's state.
+        var client = new Client(new Config().urls("http://127.0.0.1:1"));
+        client.close();
         for (Vector vector : vectors) {
             var options = vector.shared ? new LockOptions().shared() : new LockOptions();
-            List<String> keys = LockOptions.distinct(vector.keys);
+            Executable acquire = () -> client.acquire(vector.keys, options);
             if (vector.error == null) {
-                options.checkWith(keys);
-                assertEquals(vector.distinct, keys.size(), vector.name);
+                assertThrows(TicketingException.Closed.class, acquire, vector.name);
+                assertEquals(vector.distinct, LockOptions.distinct(vector.keys).size(), vector.name);
             } else {
-                var error = assertThrows(IllegalArgumentException.class, () -> options.checkWith(keys));
+                var error = assertThrows(IllegalArgumentException.class, acquire);
                 assertTrue(error.getMessage().contains(vector.error), vector.name + ": " + error);
             }
         }
@@ -82,5 +86,8 @@ class InputsTest {
             assertTrue(error.getMessage().startsWith("certificate 2 is truncated"), error.getMessage());
             assertFalse(error.toString().contains("c2VjcmV0"), error.toString());
         }
+        byte[] mixed = (whole + "\n" + String.join("\0", whole.split(""))).getBytes(UTF_8);
+        var error = assertThrows(CertificateException.class, () -> CaFile.parse(mixed));
+        assertTrue(error.getMessage().contains("UTF-16"), error.getMessage());
     }
 }
