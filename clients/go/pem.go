@@ -14,7 +14,7 @@ var (
 	endMarker         = regexp.MustCompile(`(?m)^[ \t]*-----END [^-\n]*-----`)
 	indentation       = regexp.MustCompile(`(?m)^[ \t]+`)
 	beginMarker       = regexp.MustCompile(`(?m)^-----BEGIN `)
-	certificateMarker = regexp.MustCompile(`(?m)^-----(BEGIN|END) [^-\n]*(CERTIFICATE|PKCS7)-----`)
+	certificateMarker = regexp.MustCompile(`(?m)^[^#\n]*-----(BEGIN|END) [^-\n]*(CERTIFICATE|PKCS7)-----`)
 )
 
 // certificateBlocks returns the text of each certificate in a PEM file, including the damaged ones.
@@ -49,8 +49,8 @@ func parseCAs(bundle string) (*x509.CertPool, error) {
 		}
 		roots.AddCert(certificate)
 	}
-	if roots != nil && strings.Contains(bundle, "-\x00-\x00-\x00-\x00-") {
-		damage = append(damage, errors.New("part of it is UTF-16; convert each file to UTF-8 before you join them"))
+	if roots != nil && strings.Contains(strings.TrimSuffix(bundle, "\x00"), "\x00") {
+		damage = append(damage, errors.New("part of it is DER or UTF-16; convert each file to PEM in UTF-8 before you join them"))
 	}
 	return roots, errors.Join(damage...)
 }

@@ -8,7 +8,7 @@ function certificateBlocks(pem: string): string[] {
     .replace(/^[ \t]*-----END [^-\n]*-----/gm, "$&\n")
     .replace(/^[ \t]+/gm, "")
     .split(/^(?=-----BEGIN )|(?<=^-----END [^-\n]*-----\n)/m)
-    .filter((block) => /^-----(BEGIN|END) [^-\n]*(CERTIFICATE|PKCS7)-----/m.test(block));
+    .filter((block) => /^[^#\n]*-----(BEGIN|END) [^-\n]*(CERTIFICATE|PKCS7)-----/m.test(block));
 }
 
 /** Returns the usable certificates of a PEM file, and the cause for each of the others. */
@@ -23,8 +23,8 @@ export function parseCas(pem: string): { usable: string[]; damage: string[] } {
       damage.push(`certificate ${index + 1} is truncated or damaged (${(error as Error).message})`);
     }
   }
-  if (usable.length > 0 && pem.includes("-\0-\0-\0-\0-")) {
-    damage.push("part of it is UTF-16; convert each file to UTF-8 before you join them");
+  if (usable.length > 0 && pem.slice(0, -1).includes("\0")) {
+    damage.push("part of it is DER or UTF-16; convert each file to PEM in UTF-8 before you join them");
   }
   return { usable, damage };
 }

@@ -237,7 +237,7 @@ pub enum PemFault {
          `openssl x509` or `openssl pkcs7 -print_certs`"
     )]
     Skipped,
-    /// Some of the text is UTF-16, as after files with different encodings were joined.
-    #[error("part of it is UTF-16; convert each file to UTF-8 before you join them")]
-    Utf16,
+    /// The text has NUL bytes, as after files in different formats were joined.
+    #[error("part of it is DER or UTF-16; convert each file to PEM in UTF-8 before you join them")]
+    Binary,
 }

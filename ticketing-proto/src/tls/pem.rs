@@ -8,18 +8,14 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use super::error::{PemFault, PemInput, TlsConfigError};
 use super::normalize::normalize_pem;
 
-const UTF_16_MARKER: &[u8] = b"-\0-\0-\0-\0-";
-
 /// Returns all certificates in order, skipping other blocks.
 ///
 /// # Errors
 /// Fails if the text is malformed or has no certificate.
 pub fn certificates(input: PemInput, text: &[u8]) -> Result<Vec<CertificateDer<'static>>, TlsConfigError> {
-    if contains(text, UTF_16_MARKER) {
-        return Err(TlsConfigError::MalformedPem { input, fault: PemFault::Utf16 });
-    }
     let text = normalize_pem(text);
-    let certificates: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&text).collect();
+    let certificates: Result<Vec<_>, _> =
+        CertificateDer::pem_slice_iter(&without_other_blocks(&text)).collect();
     let certificates = certificates.map_err(|error| {
         malformed(&error).map_or(TlsConfigError::NoCertificate { input }, |fault| {
             TlsConfigError::MalformedPem { input, fault }
@@ -28,6 +24,9 @@ pub fn certificates(input: PemInput, text: &[u8]) -> Result<Vec<CertificateDer<'
     if certificates.is_empty() {
         return Err(TlsConfigError::NoCertificate { input });
     }
+    if text.trim_suffix(b"\0\n").contains(&0) {
+        return Err(TlsConfigError::MalformedPem { input, fault: PemFault::Binary });
+    }
     // The parser skips a certificate with another label, or with a damaged or missing marker.
     if count_markers(&text, b"-----BEGIN ").max(count_markers(&text, b"-----END ")) > certificates.len() {
         return Err(TlsConfigError::MalformedPem { input, fault: PemFault::Skipped });
@@ -35,9 +34,25 @@ pub fn certificates(input: PemInput, text: &[u8]) -> Result<Vec<CertificateDer<'
     Ok(certificates)
 }
 
-/// Counts the lines that begin with `start` and mark certificates in any format.
-fn count_markers(text: &[u8], start: &[u8]) -> usize {
-    let markers = text.split(|&byte| byte == b'\n').filter(|line| line.starts_with(start));
+/// Removes the blocks that are not certificates, some of which the parser rejects.
+fn without_other_blocks(text: &[u8]) -> Vec<u8> {
+    let mut is_kept = true;
+    let mut kept = Vec::new();
+    for line in text.split_inclusive(|&byte| byte == b'\n') {
+        if line.starts_with(b"-----BEGIN ") {
+            is_kept = line.starts_with(b"-----BEGIN CERTIFICATE");
+        }
+        if is_kept {
+            kept.extend_from_slice(line);
+        }
+    }
+    kept
+}
+
+/// Counts the lines that have `marker` for certificates in any format, except in comments.
+fn count_markers(text: &[u8], marker: &[u8]) -> usize {
+    let lines = text.split(|&byte| byte == b'\n');
+    let markers = lines.filter(|line| !line.starts_with(b"#") && contains(line, marker));
     markers.filter(|line| line.ends_with(b"CERTIFICATE-----") || line.ends_with(b"PKCS7-----")).count()
 }
 

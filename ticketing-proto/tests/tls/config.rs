@@ -23,6 +23,9 @@ fn chain_and_key_load_despite_other_file_content() {
     let chain = format!("Some text.\n{certificate}{key}# more\r\n{}", authority.pem());
     let one = server(&chain, &chain).expect("chain and key in one file");
     assert_eq!(one, one.clone());
+    let encrypted =
+        "-----BEGIN RSA PRIVATE KEY-----\nProc-Type: 4,ENCRYPTED\nAAAA\n-----END RSA PRIVATE KEY-----";
+    server(&format!("{encrypted}\n{certificate}\0"), &key).expect("another key and a terminator");
     assert_ne!(one, server(&certificate, &key).expect("two files"), "sessions are not shared");
 }
 
@@ -32,10 +35,11 @@ fn no_certificate_is_skipped() {
     let wide: String = certificate.chars().flat_map(|character| [character, '\0']).collect();
     for (second, fault) in [
         (certificate[1..].to_owned(), PemFault::Skipped),
-        (format!("{}\n{key}", &certificate[..92]), PemFault::Skipped),
+        (format!("{}\n{key}", &certificate[..92]), PemFault::End),
+        (certificate.replace("-----BEGIN", "\u{a0}-----BEGIN"), PemFault::Skipped),
         (certificate.replace("CERTIFICATE", "TRUSTED CERTIFICATE"), PemFault::Skipped),
         (certificate.replace("CERTIFICATE", "PKCS7"), PemFault::Skipped),
-        (wide, PemFault::Utf16),
+        (wide, PemFault::Binary),
     ] {
         let error = TlsConfigError::MalformedPem { input: PemInput::CertificateChain, fault };
         assert_eq!(server(&format!("{certificate}{second}"), &key), Err(error), "{second}");

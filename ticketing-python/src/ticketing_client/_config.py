@@ -174,20 +174,20 @@ def _load_ca(context: ssl.SSLContext, file: PathLike) -> None:
     """Loads PEM certificates, ignoring byte order marks, indentation and non-ASCII comments."""
     content = _read("tls_ca", file, MAX_PEM_FILE)
     text = content.decode("utf-16" if content.startswith(_UTF16_BOMS) else "utf-8", "replace")
-    if "-\0-\0-\0-\0-" in text:
-        advice = "convert each file to UTF-8 before you join them"
-        raise ConfigError(f"tls_ca {os.fspath(file)!r}: part of it is UTF-16; {advice}")
-    if "BEGIN TRUSTED CERTIFICATE" in text:  # OpenSSL reads this format only from a file
-        try:
-            return context.load_verify_locations(cafile=file)
-        except ssl.SSLError as error:
-            raise ConfigError(f"tls_ca {os.fspath(file)!r}: {error}") from error
     blocks = _certificate_blocks(text)
     if not blocks:
         raise ConfigError(f"tls_ca {os.fspath(file)!r} contains no PEM certificate")
+    if "\0" in text[:-1]:
+        advice = "convert each file to PEM in UTF-8 before you join them"
+        raise ConfigError(f"tls_ca {os.fspath(file)!r}: part of it is DER or UTF-16; {advice}")
+    is_file_loaded = False
     for number, block in enumerate(blocks, 1):
         try:
-            context.load_verify_locations(cadata=block)
+            if "BEGIN TRUSTED CERTIFICATE" not in block:
+                context.load_verify_locations(cadata=block)
+            elif not is_file_loaded:  # OpenSSL reads this format only from a file
+                context.load_verify_locations(cafile=file)
+                is_file_loaded = True
         except ssl.SSLError as error:
             raise ConfigError(f"tls_ca {os.fspath(file)!r}: certificate {number} is damaged ({error})") from error
 
@@ -199,7 +199,8 @@ def _certificate_blocks(pem: str) -> list[str]:
     text = re.sub(r"(?m)^[ \t]*-----END [^-\n]*-----", "\\g<0>\n\0\n", "\n".join(text.splitlines()))
     text = "".join(line.strip() + "\n" for line in text.splitlines())
     blocks = re.split(r"(?m)^(?=-----BEGIN )|\0", text)
-    return [block for block in blocks if re.search(r"(?m)^-----(BEGIN|END) [^-\n]*(CERTIFICATE|PKCS7)-----", block)]
+    marker = re.compile(r"(?m)^[^#\n]*-----(BEGIN|END) [^-\n]*(CERTIFICATE|PKCS7)-----")
+    return list(filter(marker.search, blocks))
 
 
 def from_environment(overrides: dict[str, Any]) -> tuple[str, dict[str, Any]]:

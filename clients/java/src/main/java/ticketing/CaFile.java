@@ -15,7 +15,7 @@ final class CaFile {
     private static final Pattern BOUNDARY = Pattern.compile("(?m)^(?=-----BEGIN )");
     private static final Pattern END = Pattern.compile("(?m)^[ \\t]*-----END [^-\\n]*-----");
     private static final Pattern CERTIFICATE =
-            Pattern.compile("(?m)^-----(BEGIN|END) [^-\\n]*(CERTIFICATE|PKCS7)-----");
+            Pattern.compile("(?m)^[^#\\n]*-----(BEGIN|END) [^-\\n]*(CERTIFICATE|PKCS7)-----");
     /** The JDK's errors quote the marker lines of any other block, which can contain a key. */
     private static final Pattern WHOLE =
             Pattern.compile("-----BEGIN ([^-\\n]*)-----\\s[\\w+/=\\s]*-----END \\1-----\\s*");
@@ -44,9 +44,9 @@ final class CaFile {
         if (certificates.isEmpty()) {
             return parseOtherFormat(factory, content);
         }
-        if (text.contains("-\0-\0-\0-\0-")) {
+        if (text.substring(0, text.length() - 1).contains("\0")) {
             throw new CertificateException(
-                    "part of it is UTF-16; convert each file to UTF-8 before you join them");
+                    "part of it is DER or UTF-16; convert each file to PEM in UTF-8 before you join them");
         }
         return certificates;
     }
