@@ -137,7 +137,8 @@ function checkTimes({ waitMs, lease, minWorkBudgetMs, maxHoldMs, graceMs }: Term
 }
 
 function checkLock({ keys, label, limit, shared }: Terms): void {
-  if (keys.length < 1 || keys.length > 16) throw invalid(`a lock needs 1 to 16 distinct keys, not ${keys.length}`);
+  if (keys.length < 1 || keys.length > 16)
+    throw invalid(`a lock needs 1 to 16 distinct keys, not ${keys.length}`);
   for (const key of keys) checkKey(key);
   check(label === "" || isText(label), "the label must be at most 128 bytes of UTF-8");
   checkRange("limit", limit, 1, 65_535);

@@ -28,7 +28,11 @@ test("every certificate of a joined CA file is read", () => {
       assert.deepEqual([fingerprints(usable), damage], [fingerprints(files), []]);
     }
   }
-  for (const skipped of [files[1].slice(1), files[1].replaceAll("CERTIFICATE", "PKCS7"), [...files[1]].join("\0")]) {
+  for (const skipped of [
+    files[1].slice(1),
+    files[1].replaceAll("CERTIFICATE", "PKCS7"),
+    [...files[1]].join("\0"),
+  ]) {
     const { usable, damage } = parseCas(`${files[0]}\n${skipped}`);
     assert.deepEqual([usable.length, damage.length], [1, 1]);
   }

@@ -109,4 +109,5 @@ def release(lab: Lab) -> Report:
                 rows.append([name, f"{rate(new)} / {rate(old)}", cpu, *ratios])
     ratio = f"Ratio to {version(last.program)}"
     head = ["Subject", "Operations/s", "Client CPU per operation (µs)", ratio, "Control"]
-    return Report(results, f"{table(head, rows)}\n\nIn place of the default, each row has {rounds} rounds of {seconds:.2g} s.")
+    method = f"In place of the default, each row has {rounds} rounds of {seconds:.2g} s."
+    return Report(results, f"{table(head, rows)}\n\n{method}")

@@ -148,7 +148,8 @@ public final class Config {
         } catch (IOException e) {
             throw new IllegalArgumentException("cannot read the CA file: " + e.getMessage(), e);
         } catch (GeneralSecurityException e) {
-            throw new IllegalArgumentException("cannot read the CA file " + caFile + ": " + e.getMessage(), e);
+            String message = "cannot read the CA file " + caFile + ": " + e.getMessage();
+            throw new IllegalArgumentException(message, e);
         }
     }
 

@@ -165,7 +165,8 @@ public final class LockOptions {
     static void checkKey(String key) {
         String fault = keyFault(key);
         if (fault != null) {
-            String shown = key.substring(0, Math.min(key.length(), 150)).replace("\r", "\\r").replace("\n", "\\n");
+            String start = key.substring(0, Math.min(key.length(), 150));
+            String shown = start.replace("\r", "\\r").replace("\n", "\\n");
             throw new IllegalArgumentException("key \"" + shown + "\" " + fault);
         }
     }
