@@ -45,6 +45,7 @@ def export(ticket: Annotated[Ticket, Depends(export_lock)]):
         while ticket.remaining():
             yield "row\n"
             time.sleep(0.01)
+        raise RuntimeError("the lock was lost")
 
     return StreamingResponse(rows())
 

@@ -12,7 +12,7 @@ from support import LEASE, PATIENCE, TERMS, ServerTest, until
 from test_extension import POSITION, Network
 from test_processes import PATCH
 
-from ticketing_client import AsyncClient, Indeterminate, LockLost, Loss, Released, Timeout
+from ticketing_client import AsyncClient, Client, Indeterminate, LockLost, Loss, Released, Timeout
 from ticketing_client._frames import GRANT
 from ticketing_client._holds import Hold
 from ticketing_client._requests import Acquire

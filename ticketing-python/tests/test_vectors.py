@@ -36,6 +36,7 @@ from ticketing_client._frames import (
 )
 from ticketing_client._periods import Period
 from ticketing_client._requests import Link
+from ticketing_client._terms import Terms
 from ticketing_client._wire import ProtocolError
 
 NAMES = "acquired queued timed_out busy finished superseded stale released renewed not_held cancelled pong unknown"

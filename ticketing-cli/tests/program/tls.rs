@@ -142,7 +142,7 @@ fn invalid_certificates_are_rejected_with_a_reason() {
     assert_fails(&system, 77, untrusted);
     let system = output(ticketing("ping").args(["-s", &address, "--tls"]).env("SSL_CERT_FILE", &ca));
     assert_eq!(system.status.code(), Some(0), "{}", stderr(&system));
-    let [first, second] = [&other, &ca].map(|file| std::fs::read_to_string(file).unwrap());
+    let [first, second] = [&other, &ca].map(|file| fs::read_to_string(file).unwrap());
     tls.evidence.write("joined", first.trim_end().to_owned() + &second);
     let joined = tls.evidence.text("joined");
     let system = output(ticketing("ping").args(["-s", &address, "--tls"]).env("SSL_CERT_FILE", joined));

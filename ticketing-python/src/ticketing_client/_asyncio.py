@@ -340,7 +340,7 @@ class AsyncClient(BaseClient):
             for acquire in acquires:
                 try:
                     return await self._claim(acquire, _current_owner(), scope)
-                except Timeout as later:
+                except Timeout as later:  # noqa: PERF203
                     if later.blocker and not first.unreached:  # a very short wait learns no blocker (SC-1)
                         raise later from None
             raise

@@ -7,7 +7,6 @@ import math
 import threading
 import weakref
 from collections.abc import Iterator
-from contextlib import suppress
 from datetime import datetime, tzinfo
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Callable, TypeVar, cast, overload
@@ -297,7 +296,7 @@ class Client(BaseClient):
             for acquire in acquires:
                 try:
                     return self._claim(acquire, scope)
-                except Timeout as later:
+                except Timeout as later:  # noqa: PERF203
                     if later.blocker and not first.unreached:  # a very short wait learns no blocker (SC-1)
                         raise later from None
             raise

@@ -188,7 +188,7 @@ def _load_ca(context: ssl.SSLContext, file: PathLike) -> None:
             elif not is_file_loaded:  # OpenSSL reads this format only from a file
                 context.load_verify_locations(cafile=file)
                 is_file_loaded = True
-        except ssl.SSLError as error:
+        except ssl.SSLError as error:  # noqa: PERF203 - the error names the certificate
             raise ConfigError(f"tls_ca {os.fspath(file)!r}: certificate {number} is damaged ({error})") from error
 
 

@@ -56,7 +56,7 @@ class ReporterTest extends Fixture {
         }
     }
 
-    /** Runs a job that finishes during the JVM's shutdown, with the hook that the README shows. */
+    /** Runs a job that finishes during the JVM's shutdown, with the hook that REFERENCE.md shows. */
     static final class Draining {
         public static void main(String[] args) {
             var client = new Client(new Config().urls(args[0]));
