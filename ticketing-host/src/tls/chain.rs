@@ -42,8 +42,9 @@ fn verify(chain: &[CertificateDer<'_>], now: UnixTime) -> Option<Result<(), Cert
     let (first, rest) = chain.split_first()?;
     let last = EndEntityCert::try_from(chain.last()?).ok()?;
     // A root has the issuer's key, and nobody verifies its own signature.
+    let is_rooted = last.issuer() == last.subject();
     let (intermediates, key) = match rest {
-        [below @ .., root] if last.issuer() == last.subject() => {
+        [below @ .., root] if is_rooted => {
             (below, anchor_from_trusted_cert(root).ok()?.subject_public_key_info)
         }
         _ => (rest, UNKNOWN_KEY.into()),
@@ -66,7 +67,8 @@ fn verify(chain: &[CertificateDer<'_>], now: UnixTime) -> Option<Result<(), Cert
         }
         // A client may not need the certificate, and each one's own faults are reported separately.
         Err(Error::UnknownIssuer | Error::CertExpired { .. } | Error::CertNotValidYet { .. }) => return None,
-        Err(_) if rest.is_empty() => return None,
+        // A client may trust another root with the same name.
+        Err(_) if rest.is_empty() || is_rooted => return None,
         Err(error) => CertificateFault::Chain { cause: error.to_string() },
     };
     Some(Err(fault))
