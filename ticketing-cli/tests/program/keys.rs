@@ -29,7 +29,7 @@ impl Vector {
     fn check(&self, result: Result<usize, String>) {
         match (result, &self.error) {
             (Err(message), Some(part)) => {
-                assert!(message.to_lowercase().contains(&part.to_lowercase()), "{}: {message}", self.name)
+                assert!(message.to_lowercase().contains(&part.to_lowercase()), "{}: {message}", self.name);
             }
             (result, _) => assert_eq!(result.map(Some), Ok(self.distinct), "{}", self.name),
         }
