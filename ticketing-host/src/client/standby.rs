@@ -10,18 +10,15 @@ use std::collections::BTreeMap;
 use std::future::ready;
 use std::io;
 use std::marker::PhantomData;
-use std::pin::Pin;
 use std::sync::mpsc::{self, Receiver, SyncSender, TrySendError};
 use std::sync::{Arc, Mutex, PoisonError};
-use std::task::{Context, Poll, Waker};
+use std::task::{Context, Waker};
 use std::time::Duration;
 
-use ticketing_proto::client::{Broker, BrokerConfig, DueRenewal};
+use ticketing_proto::client::{BrokerConfig, CallId, DueRenewal, Event};
 use ticketing_proto::id::Token;
-use ticketing_proto::time::Instant;
 
 use super::addresses::Addresses;
-use super::call::Call;
 use super::connect::{Resolver, TcpConnector, blocking_resolver};
 use super::driver::Driver;
 use super::probes::LONGEST_INTERVAL;
@@ -123,18 +120,14 @@ impl Standby {
         shared.register_driver(Waker::noop().clone());
         let connector = Unlogged(TcpConnector(Arc::clone(&self.resolver), PhantomData));
         let driver = Driver::<Polled, _>::new(Arc::clone(&shared), self.addresses.clone(), connector);
-        Session {
-            renewals: BTreeMap::new(),
-            handle: Arc::new(Handle::new(shared)),
-            driver: Box::pin(driver.run()),
-        }
+        Session { renewals: BTreeMap::new(), handle: Handle::new(shared), driver: Box::pin(driver.run()) }
     }
 }
 
 /// The standby's own client.
 struct Session {
-    renewals: BTreeMap<Token, (DueRenewal, Call<Instant>)>,
-    handle: Arc<Handle>,
+    renewals: BTreeMap<Token, (DueRenewal, CallId)>,
+    handle: Handle,
     /// Runs until `handle` is dropped.
     driver: BoxedTask,
 }
@@ -143,25 +136,36 @@ impl Session {
     /// Starts a renewal, unless the ticket has an unanswered one.
     fn renew(&mut self, due: DueRenewal) {
         self.renewals.entry(due.token).or_insert_with(|| {
-            let call = Call::begin(&self.handle, Broker::claim_renew, |broker, now| {
-                broker.renew_by_id(now, &due.key, due.token, due.request, due.lease)
-            });
+            let call = self
+                .handle
+                .call(|broker, now| broker.renew_by_id(now, &due.key, due.token, due.request, due.lease));
             (due, call)
         });
     }
 
     /// Reads and writes what the sockets allow, and passes the results to `client`.
     fn turn(&mut self, client: &Shared) {
+        self.abandon_ended(client);
         let cx = &mut Context::from_waker(Waker::noop());
         // The driver yields once between its reads and its writes.
         for _ in 0..2 {
             _ = self.driver.as_mut().poll(cx);
         }
         self.renewals.retain(|_, (due, call)| {
-            let Poll::Ready(result) = Pin::new(call).poll(cx) else { return true };
+            let Some(result) = self.handle.call(|broker, _| broker.claim_renew(*call)) else { return true };
             client.call(|broker, now| broker.handle_due_renewal(now, due, result));
             false
         });
+    }
+
+    /// Stops repeating the renewals of tickets that have ended, or that the driver has renewed (`XR-5`).
+    fn abandon_ended(&mut self, client: &Shared) {
+        let now = clock::now();
+        let ended: Vec<_> = client
+            .look(|broker| self.renewals.extract_if(.., |_, (due, _)| !broker.is_due(now, due)).collect());
+        for (_, (_, call)) in ended {
+            self.handle.call(|broker, now| broker.abandon(now, Event::RenewEnded(call)));
+        }
     }
 }
 

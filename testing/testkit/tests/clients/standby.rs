@@ -172,6 +172,35 @@ fn a_rotated_secret_is_reloaded() {
     });
 }
 
+#[test]
+fn an_unanswered_renewal_ends_with_its_ticket() {
+    let server = Running::with(Adapter::Mio, config().with_credentials(only("old")));
+    let (sender, reloads) = mpsc::sync_channel(0);
+    // Delays the standby's renewal until the test has taken two messages.
+    let reload = move || {
+        _ = sender.send(());
+        _ = sender.send(());
+        Ok(Secret::new(*b"new"))
+    };
+    holding(
+        builder(&server).secret(Secret::new(*b"old")).reload_secret(reload),
+        async move |_client, ticket| {
+            server.handle.reload_credentials(None, Secret::default(), Some(only("new")));
+            reloads.recv_timeout(TEST_TIMEOUT).unwrap();
+            drop(ticket);
+            drop(reloads);
+            let other = ticketing_mio::ClientBuilder::new().address(server.address().to_string());
+            let other = other.secret(Secret::new(*b"new")).build().unwrap();
+            // The blocked runtime sends no release.
+            wait_until("the lease has expired", || {
+                let state = other.holders("k").unwrap();
+                assert!(state.holders.iter().all(|holder| !holder.renews));
+                state.is_free()
+            });
+        },
+    );
+}
+
 /// Application code that rustls runs in a handshake, as it does a certificate verifier. It blocks the standby until the
 /// receiver has taken two messages.
 #[derive(Debug)]

@@ -40,6 +40,14 @@ impl Broker {
         self.state.tickets.unconfirmed(now).filter_map(arguments).collect()
     }
 
+    /// Returns whether [`due_renewals`](Self::due_renewals) would still return this renewal.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_due(&self, now: Instant, due: &DueRenewal) -> bool {
+        let ticket = self.state.tickets.find(&due.key, due.token);
+        !self.is_closing() && ticket.is_some_and(|(_, ticket)| ticket.is_due(now))
+    }
+
     /// Applies the result of a renewal that another broker on the same clock has sent.
     #[doc(hidden)]
     pub fn handle_due_renewal(&mut self, now: Instant, due: &DueRenewal, result: Result<Instant, CallError>) {
