@@ -46,7 +46,7 @@ mod normalize;
 
 #[cfg(feature = "tls")]
 mod client;
-#[cfg(feature = "pem")]
+#[cfg(feature = "tls")]
 #[doc(hidden)]
 pub mod pem;
 #[cfg(feature = "tls")]
