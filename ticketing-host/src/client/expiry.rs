@@ -164,7 +164,7 @@ impl Expiry {
             drop(state);
             woken.into_iter().for_each(Waker::wake);
             if let Some(driver) = driver {
-                driver.probe();
+                driver.probe(now);
             }
             thread::park_timeout(until.saturating_since(clock::now()));
             has_slept = true;

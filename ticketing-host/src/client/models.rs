@@ -144,9 +144,9 @@ fn dropping_the_driver_wakes_pending_futures() {
 fn two_tasks(driver: impl Future<Output = ()> + Send + 'static) -> [BoxedTask; 2] {
     let (queue, tasks) = mpsc::channel();
     let spawner = Box::new(move |task| queue.send(task).expect("the receiver is alive"));
-    let first = Owner::first(Box::pin(driver), Some(spawner), Box::new(|| {}));
+    let first = Owner::first(Box::pin(driver), Some(spawner), Box::new(|_| {}));
     for _ in 0..2 {
-        first.probed().upgrade().expect("a task has the driver").probe();
+        first.probed().upgrade().expect("a task has the driver").probe(crate::clock::now());
     }
     [Box::pin(first), tasks.try_recv().expect("a successor is spawned")]
 }

@@ -74,7 +74,7 @@ mod tests {
 
     /// Returns the probes of an idle driver, and its task.
     fn idle() -> (Probes, Owner) {
-        let task = Owner::first(Box::pin(pending()), None, Box::new(|| {}));
+        let task = Owner::first(Box::pin(pending()), None, Box::new(|_| {}));
         (Probes { driver: task.probed(), ..Probes::default() }, task)
     }
 

@@ -30,8 +30,12 @@ use crate::names::{Turns, look_up};
 use crate::runtime::{BoxedTask, Polled, Spawner};
 use crate::{clock, thread};
 
-/// The time between two turns while a renewal is unanswered.
-const TICK: Duration = Duration::from_millis(5);
+/// The time between two turns while a renewal is unanswered. It grows by a quarter in each turn without a result.
+const SHORTEST_TICK: Duration = Duration::from_millis(5);
+const LONGEST_TICK: Duration = Duration::from_millis(100);
+/// The standby renews a ticket whose work would be stopped within this multiple of the stall so far. A runtime that is
+/// only slow catches up by itself, and standbys would take its CPU.
+const PATIENCE: u32 = 2;
 /// How long the thread outlives the last stall.
 const LINGER: Duration = LONGEST_INTERVAL.saturating_mul(4);
 
@@ -42,8 +46,8 @@ pub struct Standby {
     /// Shared with the driver, so that the addresses of its last lookups are known.
     addresses: Addresses,
     resolver: Resolver,
-    /// Tells the latest thread of each stall.
-    stalls: Mutex<Option<SyncSender<()>>>,
+    /// Tells the latest thread how long the stall has lasted.
+    stalls: Mutex<Option<SyncSender<Duration>>>,
 }
 
 impl Standby {
@@ -72,19 +76,19 @@ impl Standby {
     ) -> impl Future<Output = ()> + Send + Unpin {
         let expiry = Arc::clone(&self.client.expiry);
         let standby = Arc::new(self);
-        let task = Owner::first(driver, spawner, Box::new(move || standby.handle_stall()));
+        let task = Owner::first(driver, spawner, Box::new(move |stall| standby.handle_stall(stall)));
         expiry.update(|leases, _| leases.probes.driver = task.probed());
         task
     }
 
     /// Makes the thread send the renewals that are due, and starts it if necessary.
-    fn handle_stall(self: &Arc<Self>) {
+    fn handle_stall(self: &Arc<Self>, stall: Duration) {
         let mut stalls = self.stalls.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(Ok(()) | Err(TrySendError::Full(()))) = stalls.as_ref().map(|it| it.try_send(())) {
+        if let Some(Ok(()) | Err(TrySendError::Full(_))) = stalls.as_ref().map(|it| it.try_send(stall)) {
             return;
         }
         let (sender, receiver) = mpsc::sync_channel(1);
-        _ = sender.try_send(());
+        _ = sender.try_send(stall);
         *stalls = Some(sender);
         let standby = Arc::clone(self);
         if let Err(error) = thread::spawn("ticketing-standby", move || standby.run(&receiver)) {
@@ -92,16 +96,15 @@ impl Standby {
         }
     }
 
-    fn run(&self, stalls: &Receiver<()>) {
+    fn run(&self, stalls: &Receiver<Duration>) {
         let mut session: Option<Session> = None;
         loop {
-            let is_busy = session.as_ref().is_some_and(|session| !session.renewals.is_empty());
-            let is_stalled = stalls.recv_timeout(if is_busy { TICK } else { LINGER }).is_ok();
-            if is_stalled {
-                for due in self.client.look(|broker| broker.due_renewals(clock::now())) {
+            let tick = session.as_ref().filter(|it| !it.renewals.is_empty()).map(|it| it.tick);
+            if let Ok(stall) = stalls.recv_timeout(tick.unwrap_or(LINGER)) {
+                for due in self.client.look(|broker| broker.due_renewals(clock::now(), stall * PATIENCE)) {
                     session.get_or_insert_with(|| self.connect()).renew(due);
                 }
-            } else if !is_busy {
+            } else if tick.is_none() {
                 return;
             }
             if let Some(session) = &mut session {
@@ -120,13 +123,19 @@ impl Standby {
         shared.register_driver(Waker::noop().clone());
         let connector = Unlogged(TcpConnector(Arc::clone(&self.resolver), PhantomData));
         let driver = Driver::<Polled, _>::new(Arc::clone(&shared), self.addresses.clone(), connector);
-        Session { renewals: BTreeMap::new(), handle: Handle::new(shared), driver: Box::pin(driver.run()) }
+        Session {
+            renewals: BTreeMap::new(),
+            tick: SHORTEST_TICK,
+            handle: Handle::new(shared),
+            driver: Box::pin(driver.run()),
+        }
     }
 }
 
 /// The standby's own client.
 struct Session {
     renewals: BTreeMap<Token, (DueRenewal, CallId)>,
+    tick: Duration,
     handle: Handle,
     /// Runs until `handle` is dropped.
     driver: BoxedTask,
@@ -136,6 +145,7 @@ impl Session {
     /// Starts a renewal, unless the ticket has an unanswered one.
     fn renew(&mut self, due: DueRenewal) {
         self.renewals.entry(due.token).or_insert_with(|| {
+            self.tick = SHORTEST_TICK;
             let call = self
                 .handle
                 .call(|broker, now| broker.renew_by_id(now, &due.key, due.token, due.request, due.lease));
@@ -146,6 +156,7 @@ impl Session {
     /// Reads and writes what the sockets allow, and passes the results to `client`.
     fn turn(&mut self, client: &Shared) {
         self.abandon_ended(client);
+        self.tick = LONGEST_TICK.min(self.tick * 5 / 4);
         let cx = &mut Context::from_waker(Waker::noop());
         // The driver yields once between its reads and its writes.
         for _ in 0..2 {
@@ -154,6 +165,7 @@ impl Session {
         self.renewals.retain(|_, (due, call)| {
             let Some(result) = self.handle.call(|broker, _| broker.claim_renew(*call)) else { return true };
             client.call(|broker, now| broker.handle_due_renewal(now, due, result));
+            self.tick = SHORTEST_TICK;
             false
         });
     }

@@ -10,12 +10,15 @@ use std::mem;
 use std::pin::Pin;
 use std::sync::{Arc, PoisonError, Weak};
 use std::task::{Context, Poll, Waker};
+use std::time::Duration;
+
+use ticketing_proto::time::Instant;
 
 use crate::runtime::{BoxedTask, Spawner};
 use crate::sync::{Mutex, MutexGuard};
 
-/// Runs on the expiry thread at each missed probe, and must not block.
-pub(super) type OnStall = Box<dyn Fn() + Send + Sync>;
+/// Runs on the expiry thread at each missed probe, with the length of the stall so far. It must not block.
+pub(super) type OnStall = Box<dyn Fn(Duration) + Send + Sync>;
 
 /// A driver that successive tasks poll.
 pub(super) struct DriverTask {
@@ -31,8 +34,8 @@ struct State {
     /// The number of the task that owns the driver.
     owner: u64,
     waker: Option<Waker>,
-    /// Whether no poll has started or ended since the last probe.
-    is_probed: bool,
+    /// The time of the first probe since a poll last started or ended.
+    probed_at: Option<Instant>,
     /// Whether a successor is waiting for a worker. Another one would only queue up behind it.
     has_successor: bool,
 }
@@ -43,13 +46,14 @@ impl DriverTask {
     }
 
     /// Wakes the task, or handles a stall if the task has not run since the previous call.
-    pub(super) fn probe(self: Arc<Self>) {
+    pub(super) fn probe(self: Arc<Self>, now: Instant) {
         let mut state = self.lock();
-        let is_stalled = mem::replace(&mut state.is_probed, true);
+        let stalled_since = state.probed_at;
+        state.probed_at.get_or_insert(now);
         let waker = state.waker.clone();
         drop(state);
-        if is_stalled {
-            (self.on_stall)();
+        if let Some(since) = stalled_since {
+            (self.on_stall)(now.saturating_since(since));
             self.spawn_successor();
         } else if let Some(waker) = waker {
             waker.wake();
@@ -96,7 +100,7 @@ pub(super) struct Owner {
 impl Owner {
     pub(super) fn first(driver: BoxedTask, spawner: Option<Spawner>, on_stall: OnStall) -> Self {
         let state =
-            State { driver: Some(driver), owner: 0, waker: None, is_probed: false, has_successor: false };
+            State { driver: Some(driver), owner: 0, waker: None, probed_at: None, has_successor: false };
         Self { task: Arc::new(DriverTask { state: Mutex::new(state), spawner, on_stall }), number: 0 }
     }
 
@@ -111,7 +115,7 @@ impl Owner {
         if state.owner != self.number {
             return None;
         }
-        state.is_probed = false;
+        state.probed_at = None;
         Some((state.driver.take()?, state.waker.take()))
     }
 }
@@ -129,7 +133,7 @@ impl Future for Owner {
         state.driver = Some(driver);
         state.waker = Some(waker);
         // A probe during the poll has found no waker.
-        state.is_probed = false;
+        state.probed_at = None;
         Poll::Pending
     }
 }
@@ -155,24 +159,25 @@ mod tests {
     #[test]
     fn only_a_task_that_has_missed_a_probe_is_stalled() {
         let (report, stalls) = mpsc::channel();
-        let mut task = Owner::first(Box::pin(pending()), None, Box::new(move || report.send(()).unwrap()));
+        let mut task =
+            Owner::first(Box::pin(pending()), None, Box::new(move |stall| report.send(stall).unwrap()));
         let probed = task.probed();
-        let is_stalled = || {
-            probed.upgrade().unwrap().probe();
-            stalls.try_recv().is_ok()
+        let stall_at = |seconds| {
+            probed.upgrade().unwrap().probe(Instant::from_origin(Duration::from_secs(seconds)));
+            stalls.try_recv().ok().map(|stall| stall.as_secs())
         };
-        assert_eq!([is_stalled(), is_stalled(), is_stalled()], [false, true, true]);
+        assert_eq!([stall_at(5), stall_at(6), stall_at(7)], [None, Some(1), Some(2)]);
         assert_eq!(poll(&mut task), Poll::Pending);
-        assert!(!is_stalled());
+        assert_eq!(stall_at(8), None);
     }
 
     #[test]
     fn a_runtime_without_an_idle_worker_queues_only_one_successor() {
         let (queue, tasks) = mpsc::channel();
         let spawner = Box::new(move |task| queue.send(task).unwrap());
-        let mut first = Owner::first(Box::pin(pending()), Some(spawner), Box::new(|| {}));
+        let mut first = Owner::first(Box::pin(pending()), Some(spawner), Box::new(|_| {}));
         let probed = first.probed();
-        let probe = |count| (0..count).for_each(|_| probed.upgrade().unwrap().probe());
+        let probe = |count| (0..count).for_each(|_| probed.upgrade().unwrap().probe(Instant::ORIGIN));
         probe(3);
         let mut second = tasks.try_recv().unwrap();
         assert!(tasks.try_recv().is_err());

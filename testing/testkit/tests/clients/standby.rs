@@ -82,6 +82,20 @@ fn the_waiter_of_a_hung_program_leaves_its_queue() {
 }
 
 #[test]
+fn a_stall_that_the_lease_can_afford_is_left_to_the_driver() {
+    let server = Running::start(Adapter::Mio);
+    single_threaded().block_on(async {
+        let client = client::<Tokio>(server.address());
+        let _ticket = client.acquire_with(&["k"], &options().lease(Duration::from_secs(30))).await.unwrap();
+        // The renewal is due after 10 s.
+        tokio::time::sleep(Duration::from_secs(9)).await;
+        let renewals = client.stats().renewals;
+        thread::sleep(Duration::from_secs(3));
+        assert_eq!(client.stats().renewals, renewals);
+    });
+}
+
+#[test]
 fn a_guard_alone_keeps_renewing() {
     let server = Running::start(Adapter::Mio);
     holding(builder(&server), async |client, ticket| {

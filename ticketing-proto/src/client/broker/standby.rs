@@ -24,10 +24,11 @@ pub struct DueRenewal {
 }
 
 impl Broker {
-    /// Returns the automatic renewals that are due and unconfirmed. A closing client has none.
+    /// Returns the automatic renewals that are due and unconfirmed, if their work would be told to stop within
+    /// `slack`. A closing client has none.
     #[doc(hidden)]
     #[must_use]
-    pub fn due_renewals(&self, now: Instant) -> Vec<DueRenewal> {
+    pub fn due_renewals(&self, now: Instant, slack: Duration) -> Vec<DueRenewal> {
         if self.is_closing() {
             return Vec::new();
         }
@@ -37,10 +38,10 @@ impl Broker {
             }
             _ => None,
         };
-        self.state.tickets.unconfirmed(now).filter_map(arguments).collect()
+        self.state.tickets.unconfirmed(now, slack).filter_map(arguments).collect()
     }
 
-    /// Returns whether [`due_renewals`](Self::due_renewals) would still return this renewal.
+    /// Returns whether this renewal is still due and unconfirmed.
     #[doc(hidden)]
     #[must_use]
     pub fn is_due(&self, now: Instant, due: &DueRenewal) -> bool {
