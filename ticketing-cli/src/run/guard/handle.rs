@@ -35,6 +35,8 @@ use crate::system;
 pub(crate) const GUARD: &str = "__guard";
 /// How long the guard may take to get ready once it knows of the lock.
 const START: Duration = Duration::from_secs(5);
+/// The most that one wait counts towards [`START`], because a freeze of this process can stop the guard too.
+const START_STEP: Duration = Duration::from_secs(1);
 /// How long `run` waits for a guard that has been told to exit.
 const END: Duration = Duration::from_secs(1);
 const EXIT_POLL_INTERVAL: Duration = Duration::from_millis(1);
@@ -108,16 +110,18 @@ impl Guard {
     pub(in crate::run) fn wait_until_ready(&self) -> io::Result<Pid> {
         pipe::set_nonblocking(&self.instructions)?;
         let events = self.events.as_ref().ok_or(io::ErrorKind::BrokenPipe)?;
-        let until = now() + START;
+        let mut left = START;
         loop {
-            let left = until.saturating_since(now());
             match Message::read(events) {
                 Ok(Some(Message::Ready(command))) => return Ok(command),
                 Ok(None) if left.is_zero() => {
                     return Err(io::Error::new(io::ErrorKind::TimedOut, "startup timed out"));
                 }
                 Ok(None) => {
-                    _ = poll(&mut [PollFd::new(events.as_fd(), PollFlags::POLLIN)], pipe::poll_timeout(left));
+                    let began = now();
+                    let mut readable = [PollFd::new(events.as_fd(), PollFlags::POLLIN)];
+                    _ = poll(&mut readable, pipe::poll_timeout(START_STEP));
+                    left = left.saturating_sub(now().saturating_since(began).min(START_STEP));
                 }
                 Ok(Some(_)) | Err(_) => return Err(io::Error::other("it exited during startup")),
             }
