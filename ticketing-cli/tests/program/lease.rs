@@ -238,6 +238,30 @@ fn a_guard_killed_during_the_wait_prevents_the_command_and_frees_the_lock() {
 }
 
 #[test]
+fn a_freeze_during_the_guards_startup_is_no_failure_of_the_guard() {
+    for (lease, code) in [("60", 0), ("5", 79)] {
+        let (server, evidence) = (Server::start(), Evidence::new());
+        let mut holder = Wire::connect(&server.address(), b"");
+        holder.acquire(0, 250, 1, "k");
+        let token = holder.acquired("k").1.expect("the key is free");
+        let arguments = ["-w", "200", "--lease", lease, "k", "--", "touch", &evidence.text("ran")];
+        let mut run = Running::spawn_piped(&mut server.run(&arguments));
+        let guard = guard_of(&run.0);
+        kill(guard, Signal::SIGSTOP).expect("the guard exists");
+        holder.release(token, "k");
+        assert_eq!(holder.released("k"), b'R');
+        // Nothing shows when `run` has begun to wait for the guard.
+        sleep(Duration::from_secs(1));
+        run.signal(Signal::SIGSTOP);
+        sleep(Duration::from_secs(6));
+        run.signal(Signal::SIGCONT);
+        kill(guard, Signal::SIGCONT).expect("the guard exists");
+        assert_eq!(run.code(), Some(code), "{}", run.stderr());
+        assert_eq!(evidence.path("ran").exists(), code == 0);
+    }
+}
+
+#[test]
 fn killing_a_waiter_frees_its_queue_slot() {
     // The queue holds one waiter, so a `busy` reply proves that another client is waiting (`AD-3`).
     let server = Server::with(&["--max-waiters-per-key", "1"]);
