@@ -90,7 +90,9 @@ fn lock_failure(error: LockError<&str>) -> String {
     match error {
         LockError::Work(_) => "failed".to_owned(),
         LockError::Lost { .. } => "lost".to_owned(),
-        LockError::Acquire(AcquireError::Timeout { .. } | AcquireError::Busy) => "refused".to_owned(),
+        LockError::Acquire(
+            AcquireError::Timeout { .. } | AcquireError::Busy | AcquireError::StorageFailed,
+        ) => "refused".to_owned(),
         LockError::Acquire(AcquireError::InsufficientLease { .. }) => "late".to_owned(),
         LockError::Acquire(AcquireError::Auth) => "unauthorized".to_owned(),
         LockError::Acquire(AcquireError::Indeterminate) => "indeterminate".to_owned(),
