@@ -44,12 +44,19 @@ function parse(text: string) {
 
 /** Removes nulls, and converts tokens. `JSON.parse` is several times slower with a reviver. */
 function revive(object: Record<string, unknown>): void {
-  for (const name in object) {
-    const value = object[name];
-    if (value === null) delete object[name];
-    else if (typeof value === "object") revive(value as typeof object);
-    else if (name === "token" && isToken(value)) object[name] = BigInt(value);
+  if (Array.isArray(object)) {
+    // `for...in` would convert each index to a string.
+    for (let index = 0; index < object.length; index++) reviveField(object, index);
+  } else {
+    for (const name in object) reviveField(object, name);
   }
+}
+
+function reviveField(object: Record<string, unknown>, name: string | number): void {
+  const value = object[name];
+  if (value === null) delete object[name];
+  else if (typeof value === "object") revive(value as typeof object);
+  else if (name === "token" && isToken(value)) object[name] = BigInt(value);
 }
 
 function isToken(value: unknown): value is string | number {
