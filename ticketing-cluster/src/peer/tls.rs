@@ -258,11 +258,6 @@ fn server_name(address: &str) -> io::Result<ServerName<'static>> {
 fn rejected(error: rustls::Error, name: &ServerName<'_>) -> PeerTlsError {
     use CertificateError as E;
 
-    let reason = TlsError::of(&error, false);
-    if let TlsError::UnsupportedSignature | TlsError::P521Authority | TlsError::UnsupportedAuthority = reason
-    {
-        return PeerTlsError::Rejected(reason.to_string());
-    }
     let rustls::Error::InvalidCertificate(error) = error else { return unusable(error) };
     let remedy = match error {
         E::Expired | E::ExpiredContext { .. } | E::NotValidYet | E::NotValidYetContext { .. } => {
@@ -273,6 +268,15 @@ fn rejected(error: rustls::Error, name: &ServerName<'_>) -> PeerTlsError {
         }
         E::InvalidPurpose | E::InvalidPurposeContext { .. } => {
             "reissue it with extendedKeyUsage=serverAuth,clientAuth".to_owned()
+        }
+        E::UnsupportedSignatureAlgorithmContext { .. } => {
+            return PeerTlsError::Rejected(TlsError::UnsupportedSignature.to_string());
+        }
+        E::UnsupportedSignatureAlgorithmForPublicKeyContext { ref public_key_algorithm_id, .. }
+            if let reason = TlsError::of_key(public_key_algorithm_id)
+                && reason != TlsError::BadSignature =>
+        {
+            return PeerTlsError::Rejected(reason.to_string());
         }
         _ => {
             "use an end-entity certificate issued by the CA in `ca`, and append any intermediates".to_owned()

@@ -13,3 +13,20 @@ use rustls::crypto::{CryptoProvider, ring};
 pub fn crypto_provider() -> Arc<CryptoProvider> {
     Arc::new(ring::default_provider())
 }
+
+impl super::TlsError {
+    /// Explains why no algorithm verifies a signature with this type of key.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn of_key(key_type: &[u8]) -> Self {
+        let algorithms = crypto_provider().signature_verification_algorithms.all;
+        if algorithms.iter().any(|algorithm| *algorithm.public_key_alg_id() == *key_type) {
+            // The key is supported, so a key of another type has signed.
+            Self::BadSignature
+        } else if *rustls::pki_types::alg_id::ECDSA_P521 == *key_type {
+            Self::P521Authority
+        } else {
+            Self::UnsupportedAuthority
+        }
+    }
+}

@@ -276,19 +276,6 @@ impl TlsError {
     }
 }
 
-/// Explains why no algorithm verifies a signature with this type of key.
-fn key_reason(key_type: &[u8]) -> TlsError {
-    let algorithms = super::provider::crypto_provider().signature_verification_algorithms.all;
-    if algorithms.iter().any(|algorithm| *algorithm.public_key_alg_id() == *key_type) {
-        // The key is supported, so a key of another type has signed.
-        TlsError::BadSignature
-    } else if *rustls::pki_types::alg_id::ECDSA_P521 == *key_type {
-        TlsError::P521Authority
-    } else {
-        TlsError::UnsupportedAuthority
-    }
-}
-
 fn certificate_reason(error: &CertificateError) -> TlsError {
     match error {
         CertificateError::UnknownIssuer => TlsError::UnknownIssuer,
@@ -307,7 +294,7 @@ fn certificate_reason(error: &CertificateError) -> TlsError {
         CertificateError::UnsupportedSignatureAlgorithmForPublicKeyContext {
             public_key_algorithm_id,
             ..
-        } => key_reason(public_key_algorithm_id),
+        } => TlsError::of_key(public_key_algorithm_id),
         CertificateError::UnsupportedSignatureAlgorithmContext { .. } => TlsError::UnsupportedSignature,
         CertificateError::Other(error)
             if matches!(error.0.downcast_ref(), Some(webpki::Error::CaUsedAsEndEntity)) =>
