@@ -18,6 +18,14 @@ fn a_restarted_follower_acknowledges_only_synced_entries() {
     assert!(report.tally.unsynced_restarts > 0, "node 2 had nothing in its page cache");
 }
 
+/// The followers receive the grants, but the leader no longer hears from them, so its successor commits those.
+#[test]
+fn an_acquire_that_outlasts_its_leader_is_indeterminate() {
+    let cut = |from| (ms(4000), Fault::Cut { from, to: 1, lasts: ms(10_000) });
+    let report = run_traced(&Plan { clients: 6, faults: vec![cut(2), cut(3)], ..Plan::quiet(ms(20_000)) });
+    assert!(report.tally.unknown > 0, "{:?}", report.tally);
+}
+
 fn assert_serves(plan: &Plan) {
     let tally = run_traced(plan).tally;
     assert!(tally.tickets >= 8 && tally.unknown == 0 && tally.leaderships == 1, "{tally:?}");

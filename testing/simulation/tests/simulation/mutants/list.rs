@@ -8,6 +8,7 @@ const HTTP_SEEDS: &str = "http::many_seeds";
 const SHARING_SEEDS: &str = "sharing::many_seeds";
 const CHECKPOINT_SEEDS: &str = "checkpoints::many_seeds";
 const RESTARTS: &str = "scenarios::leases_expire_on_time_while_a_node_restarts_every_2_s";
+const UNKNOWN_OUTCOME: &str = "scenarios::an_acquire_that_outlasts_its_leader_is_indeterminate";
 const RENEWED: &str = "extension::a_new_leader_times_each_lease_from_its_last_renewal";
 
 #[derive(Clone, Copy)]
@@ -20,10 +21,12 @@ pub(super) struct Mutant {
 }
 
 pub(super) fn all() -> Vec<Mutant> {
+    // Random faults rarely leave an outcome unknown to a client of the base protocol.
+    let (unknown_outcome, others) = REPLICATED.split_first().unwrap();
+    let unknown_outcome = in_core(unknown_outcome.name, UNKNOWN_OUTCOME, unknown_outcome.edits);
     // The core's first mutant expires a hold by key instead of by token.
-    let core = REPLICATED.iter().chain(&BUGS[..1]);
-    let core = core.map(|bug| in_core(bug.name, SEEDS, bug.edits));
-    CLUSTER.iter().copied().chain(core).collect()
+    let others = others.iter().chain(&BUGS[..1]).map(|bug| in_core(bug.name, SEEDS, bug.edits));
+    CLUSTER.iter().copied().chain([unknown_outcome]).chain(others).collect()
 }
 
 const fn mutant(name: &'static str, test: &'static str, edits: &'static [Edit]) -> Mutant {
