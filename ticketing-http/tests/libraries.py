@@ -69,9 +69,6 @@ def extract_release(directory: Path) -> Path:
     commit = subprocess.check_output([ROOT / ".ci/baseline/commit-of"], text=True).strip()
     run(ROOT, "git", "archive", "--output", directory / "release.tar", commit, "clients")
     run(directory, "tar", "-xf", "release.tar")
-    # The changelog's upgrade step for a secret in a string variable.
-    shim = directory / "clients/go/internal/shim/main.go"
-    shim.write_text(shim.read_text().replace("Secret: c.Secret", "Secret: ticketing.Secret(c.Secret)"))
     return directory / "clients"
 
 

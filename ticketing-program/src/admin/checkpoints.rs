@@ -49,7 +49,7 @@ pub struct Page {
     pub used: usize,
     /// The value of `--max-checkpoints`.
     pub limit: u32,
-    /// Always true. The API documents it, and the CLI of 0.3.0 requires it.
+    /// Always true. The API documents it, and the CLI of 0.4.0 requires it.
     pub stores_results: bool,
     /// Whether the server has newer changes that it has failed to save, and is retrying.
     pub is_failing: bool,

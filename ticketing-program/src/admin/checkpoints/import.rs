@@ -75,7 +75,7 @@ impl Import {
 pub struct Imported {
     /// The number of checkpoints that were created or raised.
     pub changed: usize,
-    /// Always true. The API documents it, and the CLI of 0.3.0 requires it.
+    /// Always true. The API documents it, and the CLI of 0.4.0 requires it.
     pub stores_results: bool,
 }
 
