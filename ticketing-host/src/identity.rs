@@ -1,6 +1,6 @@
 //! Distinguishes a file from its copies.
 //!
-//! A state file records its own [`FileId`]. A copy of it is born later than that. So is a newer file whose contents
+//! A state file records its own [`FileId`]. A copy of it has another birth time. So has any other file whose contents
 //! were overwritten with the copy's. Renaming a file, writing to it, or changing its owner or mode has no effect.
 
 use std::fs::File;
@@ -46,21 +46,33 @@ impl FileFacts {
         Ok(Self { id, changed: nanos(metadata.ctime(), metadata.ctime_nsec()) })
     }
 
-    /// Returns whether the birth times show that this is a copy of the file that was born at `recorded`, or `None`
-    /// unless both times exist.
-    ///
-    /// A time that no copy can have shows nothing. After a power loss, btrfs can report arbitrary birth times.
+    /// Returns whether this is a copy of the file that recorded the birth time `born` and the inode number `inode`, or
+    /// `None` unless both birth times exist.
     #[must_use]
-    pub fn is_born_after(self, recorded: Option<u128>) -> Option<bool> {
-        let born = self.id.born?;
-        Some(recorded? < born && Some(born) <= self.changed)
+    pub fn is_copy_by_birth(self, born: Option<u128>, inode: Option<u64>) -> Option<bool> {
+        let recorded = born?;
+        let actual = self.id.born?;
+        // Some file systems renumber their inodes at each mount, so the inode alone proves nothing.
+        if actual == recorded {
+            return Some(false);
+        }
+        // Nor does the birth time alone: after a power loss, btrfs can report an arbitrary one for the original. A false
+        // alarm stops a cluster, so a copy needs a second sign. The original keeps its inode, and changes only after its
+        // recorded birth. Its arbitrary time is unlikely to fall between that birth and the last change.
+        let has_other_inode = inode.is_some_and(|inode| inode != self.id.inode);
+        let Some(changed) = self.changed.filter(|&changed| actual <= changed) else {
+            return Some(has_other_inode);
+        };
+        let is_newer = recorded < actual;
+        let was_written_while_clock_was_behind = changed < recorded;
+        Some(has_other_inode || is_newer || was_written_while_clock_was_behind)
     }
 
-    /// Like [`is_born_after`](Self::is_born_after), but compares the inode numbers unless both times exist. That is less
-    /// reliable, because inode numbers are reused, and some file systems renumber them at each mount.
+    /// Like [`is_copy_by_birth`](Self::is_copy_by_birth), but compares only the inode numbers unless both times exist.
+    /// That is less reliable, because inode numbers are reused and can change.
     #[must_use]
     pub fn is_copy_of(self, recorded: FileId) -> bool {
-        self.is_born_after(recorded.born).unwrap_or(self.id.inode != recorded.inode)
+        self.is_copy_by_birth(recorded.born, Some(recorded.inode)).unwrap_or(self.id.inode != recorded.inode)
     }
 }
 
@@ -99,19 +111,30 @@ mod tests {
     }
 
     #[test]
-    fn only_a_birth_between_the_recorded_one_and_the_last_change_shows_a_copy() {
-        for (born, is_copy) in [(1, false), (5, false), (6, true), (9, true), (10, false)] {
-            assert_eq!(file(Some(born)).is_born_after(Some(5)), Some(is_copy), "{born}");
-            for inode in [1, 2] {
-                assert_eq!(file(Some(born)).is_copy_of(FileId { inode, born: Some(5) }), is_copy, "{born}");
-            }
+    fn another_birth_time_shows_a_copy_only_with_a_second_sign() {
+        for (case, recorded, born, with_same_inode, with_other_inode) in [
+            ("the original", 5, 5, false, false),
+            ("the original, after the clock was set back", 20, 20, false, false),
+            ("a newer file", 5, 6, true, true),
+            ("a newer file that has not changed", 5, 9, true, true),
+            ("an older file, or an arbitrary time", 5, 1, false, true),
+            ("an older file that changed in the tick of the recorded birth", 9, 1, false, true),
+            ("a time after the last change", 5, 10, false, true),
+            ("a time after the last change, after the clock was set back", 20, 10, false, true),
+            ("a copy that was made while the clock was behind", 10, 1, true, true),
+            ("such a copy that has not changed", 10, 9, true, true),
+        ] {
+            let file = file(Some(born));
+            assert_eq!(file.is_copy_of(FileId { inode: 1, born: Some(recorded) }), with_same_inode, "{case}");
+            assert_eq!(file.is_copy_of(FileId { inode: 2, born: Some(recorded) }), with_other_inode, "{case}");
+            assert_eq!(file.is_copy_by_birth(Some(recorded), None), Some(with_same_inode), "{case}");
         }
     }
 
     #[test]
     fn only_inodes_are_compared_without_both_birth_times() {
         for (recorded, actual) in [(None, None), (Some(5), None), (None, Some(6))] {
-            assert_eq!(file(actual).is_born_after(recorded), None);
+            assert_eq!(file(actual).is_copy_by_birth(recorded, Some(2)), None);
             assert!(!file(actual).is_copy_of(FileId { inode: 1, born: recorded }));
             assert!(file(actual).is_copy_of(FileId { inode: 2, born: recorded }));
         }

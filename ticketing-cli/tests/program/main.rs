@@ -51,6 +51,7 @@ mod released_files;
 mod reload;
 mod renewal;
 mod restarts;
+mod restores;
 mod rotation;
 mod run;
 mod screens;

@@ -7,7 +7,7 @@
 //! Raising it only writes to the page cache, because a second fsync would double the commit latency. It is
 //! therefore exact after a process crash, and up to [`SYNC_INTERVAL`] behind after a power loss.
 //!
-//! The file also records its own birth time, which reveals a copy of the directory. No other file suits that:
+//! The file also records its own birth time and inode number, which reveal a copy of the directory. No other file suits that:
 //!
 //! - It changes with every write to the log, so a restore that skips unchanged files, as rsync does, replaces it.
 //! - It is small enough to be replaced after each sync, so a backup that is written over it has an earlier time.
@@ -15,12 +15,11 @@
 
 mod file;
 
-use std::io::{self, ErrorKind};
-use std::os::unix::fs::FileExt as _;
+use std::io::{self, ErrorKind, Read as _};
 use std::path::Path;
 use std::time::Duration;
 
-use ticketing_host::identity::FileFacts;
+use ticketing_host::identity::{FileFacts, FileId};
 
 pub(crate) use self::file::WatermarkFile;
 use crate::files::{at, open_existing, read_existing};
@@ -39,8 +38,9 @@ const VERSION: u8 = 1;
 /// them.
 const LATEST_AT: usize = 0;
 const STABLE_AT: usize = 4096;
-/// The birth time (u128) follows in a page that is never written again. Without one, the file ends after the marks.
-const BIRTH_AT: usize = 8192;
+/// The birth time (u128) and the inode number (u64) follow in a page that is never written again. Without a birth time,
+/// the file ends after the marks. A file of 0.3.0 or 0.4.0 ends after the birth time.
+const ID_AT: usize = 8192;
 
 /// Stores the highest [position](super::Journal::position) that has been synced.
 pub trait Watermark: Send + Sync + 'static {
@@ -102,26 +102,25 @@ impl Mark {
 
 /// Returns whether the watermark file is a copy of the one that a node wrote. Without two birth times, it is not.
 pub(crate) fn is_copy(path: &Path) -> io::Result<bool> {
-    // Both times come from one open file, because a running node replaces it.
-    let Some(file) = open_existing(path)? else { return Ok(false) };
+    // The facts and the contents come from one open file, because a running node replaces it.
+    let Some(mut file) = open_existing(path)? else { return Ok(false) };
     let actual = FileFacts::of(&file).map_err(at(path))?;
-    let mut bytes = [0; 16];
-    let recorded = match file.read_exact_at(&mut bytes, BIRTH_AT as u64) {
-        Ok(()) => Some(u128::from_be_bytes(bytes)),
-        Err(error) if error.kind() == ErrorKind::UnexpectedEof => None,
-        Err(error) => return Err(at(path)(error)),
-    };
-    Ok(actual.is_born_after(recorded).unwrap_or(false))
+    let mut bytes = Vec::new();
+    file.read_to_end(&mut bytes).map_err(at(path))?;
+    let Some((born, rest)) = bytes.get(ID_AT..).and_then(<[u8]>::split_first_chunk) else { return Ok(false) };
+    let inode = rest.first_chunk().copied().map(u64::from_be_bytes);
+    Ok(actual.is_copy_by_birth(Some(u128::from_be_bytes(*born)), inode).unwrap_or(false))
 }
 
-fn contents(mark: Mark, born: Option<u128>) -> Vec<u8> {
+fn contents(mark: Mark, id: FileId) -> Vec<u8> {
     let mut bytes = vec![0; STABLE_AT + Mark::LEN];
     for start in [LATEST_AT, STABLE_AT] {
         bytes[start..][..Mark::LEN].copy_from_slice(&mark.encode());
     }
-    if let Some(born) = born {
-        bytes.resize(BIRTH_AT, 0);
+    if let Some(born) = id.born {
+        bytes.resize(ID_AT, 0);
         bytes.extend(born.to_be_bytes());
+        bytes.extend(id.inode.to_be_bytes());
     }
     bytes
 }

@@ -54,7 +54,7 @@ impl WatermarkFile {
         // If the file system changed the time on the write or the rename, every restart would be refused.
         let is_stable = FileId::of(&open()?).map_err(at(&path))?.born == born;
         if !is_stable {
-            replace_file(&path, &contents(mark, None))?;
+            replace_file(&path, &contents(mark, FileId::default()))?;
         }
         let has_birth_time = is_stable && born.is_some();
         if !has_birth_time {
@@ -110,8 +110,9 @@ impl WatermarkFile {
 fn write_replacement(path: &Path, mark: Mark) -> io::Result<(Replacement<'_>, Option<u128>)> {
     let mut born = None;
     let replacement = Replacement::write(path, |file| {
-        born = FileId::of(file)?.born;
-        file.write_all(&contents(mark, born))
+        let id = FileId::of(file)?;
+        born = id.born;
+        file.write_all(&contents(mark, id))
     })?;
     Ok((replacement, born))
 }

@@ -10,6 +10,9 @@ use super::*;
 
 /// The length of a watermark file of 0.2.0, which has no birth time.
 const RELEASED_LEN: usize = 4125;
+/// The offsets of the recorded birth time and inode number.
+const BIRTH_AT: usize = 8192;
+const INODE_AT: usize = BIRTH_AT + 16;
 
 /// Writes `bytes` to a new file whose birth time differs from that of `original`.
 fn write_newer(original: &Path, path: &Path, bytes: &[u8]) {
@@ -82,6 +85,54 @@ async fn a_restore_of_only_the_changed_files_is_refused() {
         }
         assert_refused(&directory);
     }
+}
+
+#[tokio::test]
+async fn a_backup_that_is_older_than_the_original_is_refused() {
+    let (original, _) = synced().await;
+    let backup = copy_of(&original);
+    let watermark = original.path().join(WATERMARK);
+    let born = |directory: &TempDir| directory.path().join(WATERMARK).metadata().unwrap().created().unwrap();
+    while born(&original) <= born(&backup) {
+        WatermarkFile::create(watermark.clone(), Mark::read(&watermark).unwrap().unwrap()).unwrap();
+    }
+    fs::write(backup.path().join(WATERMARK), fs::read(&watermark).unwrap()).unwrap();
+    assert_refused(&backup);
+    assert_eq!(entries(&mut reopen(original.path()).unwrap()), records());
+}
+
+/// The file keeps its inode, as a copy can, and records a birth time that the clock has not reached.
+#[tokio::test]
+async fn a_copy_that_was_made_while_the_clock_was_behind_is_refused() {
+    for has_inode in [true, false] {
+        let (directory, _) = synced().await;
+        edit(&directory, WATERMARK, |bytes| {
+            let born = u128::from_be_bytes(*bytes[BIRTH_AT..].first_chunk().unwrap());
+            let later = born + Duration::from_hours(24).as_nanos();
+            bytes[BIRTH_AT..INODE_AT].copy_from_slice(&later.to_be_bytes());
+            if !has_inode {
+                bytes.truncate(INODE_AT);
+            }
+        });
+        assert_refused(&directory);
+    }
+}
+
+#[tokio::test]
+async fn a_renumbered_inode_does_not_make_a_copy() {
+    let (directory, _) = synced().await;
+    edit(&directory, WATERMARK, |bytes| bytes[INODE_AT] ^= 1);
+    assert_eq!(entries(&mut reopen(directory.path()).unwrap()), records());
+}
+
+#[tokio::test]
+async fn a_directory_without_an_inode_number_opens_and_records_one() {
+    let (original, _) = synced().await;
+    edit(&original, WATERMARK, |bytes| bytes.truncate(INODE_AT));
+    assert_refused(&copy_of(&original));
+    assert_eq!(entries(&mut reopen(original.path()).unwrap()), records());
+    let watermark = original.path().join(WATERMARK);
+    assert_eq!(fs::read(&watermark).unwrap()[INODE_AT..], watermark.metadata().unwrap().ino().to_be_bytes());
 }
 
 #[tokio::test]

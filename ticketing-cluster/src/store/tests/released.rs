@@ -232,3 +232,21 @@ fn both_levels_are_written_in_the_formats_of_0_1_13() {
     assert_rewrites_identically("0.1.13/level-1/with-snapshot");
     assert_rewrites_identically("0.1.13/level-7/with-snapshot");
 }
+
+/// Git does not keep birth times, so each fixture is a copy.
+#[tokio::test]
+async fn opens_adopted_directories_with_and_without_an_inode_number() {
+    for (name, len) in [("0.4.0/node", 8208), ("0.5.0/node", 8216)] {
+        let directory = fixture(name);
+        assert_eq!(fs::read(directory.path().join(WATERMARK)).unwrap().len(), len);
+        let error = reopen(directory.path()).err().expect("opened a copy");
+        assert!(error.contains("is a copy"), "{name}: {error}");
+        assert!(adopt_copy(directory.path()).unwrap());
+        let mut opened = reopen(directory.path()).unwrap();
+        replay(&mut opened).await;
+        assert_eq!(["alpha", "migrate"].map(|key| hold(&opened, key)), [Some((1000, 250)), None], "{name}");
+        let job = KeyRef::new(b"migrate").unwrap();
+        let number = opened.machine.view().inspect(|holds, _| holds.checkpoints().get(job).map(|it| it.number));
+        assert_eq!(number, Some(42), "{name}");
+    }
+}
