@@ -57,6 +57,21 @@ pub enum MembersError {
     Unknown(String),
 }
 
+impl MembersError {
+    /// Returns the refusal of a replacement in which `new` already votes and `old` is not a member.
+    ///
+    /// A repeated order looks the same as one with swapped or mistyped ids, which leaves a lost node among the voters.
+    /// It must therefore not succeed.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn nothing_to_replace(old: u64, new: u64) -> Self {
+        Self::Refused(format!(
+            "nothing was changed: node {new} is a voter, and node {old} is not a member; if you are repeating a \
+             replacement, it has finished; otherwise check the ids in `ticketing cluster status`: the order is OLD NEW"
+        ))
+    }
+}
+
 /// The status that a node reports to its peers.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[non_exhaustive]

@@ -126,7 +126,11 @@ mod tests {
         ] {
             let file = file(Some(born));
             assert_eq!(file.is_copy_of(FileId { inode: 1, born: Some(recorded) }), with_same_inode, "{case}");
-            assert_eq!(file.is_copy_of(FileId { inode: 2, born: Some(recorded) }), with_other_inode, "{case}");
+            assert_eq!(
+                file.is_copy_of(FileId { inode: 2, born: Some(recorded) }),
+                with_other_inode,
+                "{case}"
+            );
             assert_eq!(file.is_copy_by_birth(Some(recorded), None), Some(with_same_inode), "{case}");
         }
     }

@@ -10,7 +10,7 @@ mod table;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use ticketing_cluster::MAX_LAG;
+use ticketing_cluster::{MAX_LAG, MembersError};
 use ticketing_program::admin::{Change, Cluster, Member, Order};
 use ticketing_program::output;
 use ticketing_server::internal::{majority, tolerance};
@@ -90,12 +90,8 @@ impl Session {
     fn replace(&self, ReplaceArgs { old, new, peer, .. }: &ReplaceArgs) -> Result<(), Failure> {
         let old = *old;
         let new = *new;
-        // The outcome of an earlier attempt may have been unknown.
         if self.member(old).is_err() && self.member(new).is_ok_and(|member| member.is_voter) {
-            return output(format_args!(
-                "nothing to change: node {new} is a voter, and node {old} is not a member; delete node {old} from the \
-                 cluster file\n"
-            ));
+            return Err(Failure::new(NOT_ACQUIRED, MembersError::nothing_to_replace(old, new)));
         }
         let there = &self.member(old)?.peer;
         let peer = peer.as_ref().unwrap_or(there);

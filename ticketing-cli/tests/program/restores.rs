@@ -26,7 +26,8 @@ const RESTORES: [&str; 6] = [
     "tar -C b -c . | tar -C 1 -x",
 ];
 /// Changes after which the directory is still the original.
-const HARMLESS: &str = "chmod -R go-r 1; chown -R $(id -u) 1; mv 1 moved; mv moved 1; cp -al 1 links; rm -r links";
+const HARMLESS: &str =
+    "chmod -R go-r 1; chown -R $(id -u) 1; mv 1 moved; mv moved 1; cp -al 1 links; rm -r links";
 
 /// Backs up one directory `backups` times, with a run of the server before each. Restores it after `later_runs` more.
 fn check(is_node: bool, backup: &str, backups: usize, later_runs: usize, restore: &str) {

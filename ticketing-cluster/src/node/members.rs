@@ -96,18 +96,20 @@ impl NodeContext {
     }
 
     /// Promotes the learner `new` and removes the voter `old` in one change, so the number of voters never
-    /// drops. Succeeds if that has already happened, because the caller may not know the outcome of an earlier call.
+    /// drops.
     pub(super) async fn replace(&self, old: u64, new: u64) -> Result<(), MembersError> {
         self.check_leading()?;
         if self.is_joint_leader() {
             return Err(in_progress());
         }
         if self.member(old).is_none() && self.voters().any(|id| id == new) {
-            return Ok(());
+            return Err(MembersError::nothing_to_replace(old, new));
         }
         let refused = |why: String| Err(MembersError::Refused(why));
         if !self.voters().any(|id| id == old) {
-            return refused(format!("node {old} is not a voter, so node {new} cannot replace it"));
+            return refused(format!(
+                "node {old} is not a voter, so node {new} cannot replace it; the order is OLD NEW"
+            ));
         }
         if self.voters().any(|id| id == new) {
             return refused(format!("node {new} is already a voter; only a learner can replace node {old}"));

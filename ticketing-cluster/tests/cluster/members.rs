@@ -51,8 +51,11 @@ async fn a_cluster_grows_and_a_member_is_replaced() {
     }
     assert_eq!(voters(&world, leader), left);
     world.start(5).await;
-    for _attempt in 0..2 {
-        world.order(leader, Order::Replace { old: 4, new: 5 }).await.unwrap();
+    world.order(leader, Order::Replace { old: 4, new: 5 }).await.unwrap();
+    // A repeat, and a swap or a typo.
+    for (old, new) in [(4, 5), (9, other)] {
+        let why = world.refusal(leader, Order::Replace { old, new }).await;
+        assert!(why.contains(&format!("node {new} is a voter, and node {old} is not a member")), "{why}");
     }
     world.stop(4).await;
     let left: Vec<u64> = left.into_iter().filter(|&id| id != 4).chain([5]).collect();

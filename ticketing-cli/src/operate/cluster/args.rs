@@ -130,7 +130,7 @@ pub(crate) struct RemoveArgs {
 ///
 /// First start the new node with an unused ID and a cluster file that lists it. The command adds it, waits
 /// for it to catch up, makes it a voter and permanently removes the old node. If the command is interrupted
-/// or its outcome is unknown, run it again. It succeeds if the new node votes and the old one is gone.
+/// or its outcome is unknown, check `ticketing cluster status`, and run it again if the old node is still listed.
 #[derive(Args, Debug)]
 #[command(after_long_help = EXIT_CODES)]
 pub(crate) struct ReplaceArgs {

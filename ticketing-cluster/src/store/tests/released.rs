@@ -246,7 +246,8 @@ async fn opens_adopted_directories_with_and_without_an_inode_number() {
         replay(&mut opened).await;
         assert_eq!(["alpha", "migrate"].map(|key| hold(&opened, key)), [Some((1000, 250)), None], "{name}");
         let job = KeyRef::new(b"migrate").unwrap();
-        let number = opened.machine.view().inspect(|holds, _| holds.checkpoints().get(job).map(|it| it.number));
+        let number =
+            opened.machine.view().inspect(|holds, _| holds.checkpoints().get(job).map(|it| it.number));
         assert_eq!(number, Some(42), "{name}");
     }
 }
