@@ -30,7 +30,6 @@ pub(crate) enum Step {
     Admit,
     Tls,
     /// The verification of the server's certificate, within the TLS handshake.
-    #[cfg(feature = "tls")]
     Certificate,
     Authenticate,
     Acquire,
@@ -45,9 +44,7 @@ impl Step {
     pub(crate) const fn exit_code(self) -> u8 {
         match self {
             Self::Connect | Self::Tls => exit::NO_SERVER,
-            #[cfg(feature = "tls")]
-            Self::Certificate => exit::AUTH,
-            Self::Admit | Self::Authenticate | Self::Authorize => exit::AUTH,
+            Self::Certificate | Self::Admit | Self::Authenticate | Self::Authorize => exit::AUTH,
             Self::Persist => exit::STORAGE_FAILED,
             Self::Acquire => exit::NOT_ACQUIRED,
             Self::Release => exit::UNKNOWN,
@@ -59,9 +56,7 @@ impl fmt::Display for Step {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Connect | Self::Admit => "connect",
-            Self::Tls => "tls",
-            #[cfg(feature = "tls")]
-            Self::Certificate => "tls",
+            Self::Tls | Self::Certificate => "tls",
             Self::Authenticate => "authenticate",
             Self::Acquire | Self::Authorize | Self::Persist => "acquire",
             Self::Release => "release",

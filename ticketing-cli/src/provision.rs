@@ -33,7 +33,6 @@ const CLIENT_DIR: &str = "client";
 
 /// Writes the files of a new cluster.
 pub(crate) fn init(args: &InitArgs) -> Result<(), Failure> {
-    require_tls()?;
     let mut inventory = Inventory::new(args.name.clone());
     inventory.aliases = args.aliases.clone();
     inventory.bind = args.bind;
@@ -197,16 +196,8 @@ pub(crate) fn random_secret() -> Result<String, Failure> {
     Ok(bytes.iter().map(|byte| format!("{byte:02x}")).chain(["\n".to_owned()]).collect())
 }
 
-fn require_tls() -> Result<(), Failure> {
-    match cfg!(feature = "tls") {
-        true => Ok(()),
-        false => Err(Failure::usage("this binary was built without TLS; rebuild it with the `tls` feature")),
-    }
-}
-
 /// Reads the `ca` directory.
 fn open(ca: &Path) -> Result<(Inventory, Authority), Failure> {
-    require_tls()?;
     let path = ca.join(INVENTORY);
     let text = files::read(&path).map_err(|Failure { message, .. }| {
         Failure::usage(format_args!("{message}; --dir must be the --out of `ticketing cluster init`"))

@@ -1,6 +1,7 @@
 //! Builds the client's TLS configuration from the command line.
 
 use ticketing_proto::tls::ClientTls;
+use ticketing_tokio::tls::{client_with_authorities, client_with_system_authorities, system_time};
 
 use crate::exit::Failure;
 use crate::options::flags::TlsArgs;
@@ -19,10 +20,7 @@ pub(crate) fn client_or_default(args: &TlsArgs, is_default: bool) -> Result<Opti
     if args.tls.unwrap_or(implied) { trust(args).map(Some) } else { Ok(None) }
 }
 
-#[cfg(feature = "tls")]
 fn trust(args: &TlsArgs) -> Result<ClientTls, Failure> {
-    use ticketing_tokio::tls::{client_with_authorities, client_with_system_authorities, system_time};
-
     let tls = if args.tls_dangerously_without_verification {
         ClientTls::dangerous_without_verification(system_time()).map_err(Failure::internal)?
     } else if let Some(file) = &args.tls_ca {
@@ -34,9 +32,4 @@ fn trust(args: &TlsArgs) -> Result<ClientTls, Failure> {
         Some(name) => tls.server_name(name).map_err(Failure::usage),
         None => Ok(tls),
     }
-}
-
-#[cfg(not(feature = "tls"))]
-fn trust(_: &TlsArgs) -> Result<ClientTls, Failure> {
-    Err(Failure::usage("this binary was built without TLS; rebuild it with the `tls` feature"))
 }

@@ -89,9 +89,6 @@ pub(crate) fn start(
 }
 
 fn access(loaded: &Loaded, named: &ticketing_program::Access) -> Access {
-    #[cfg(feature = "tls")]
     let tls = loaded.tls.as_ref().map(|tls| tls.config().clone());
-    #[cfg(not(feature = "tls"))]
-    let tls = None;
     Access::new(named.keyring(loaded), tls)
 }

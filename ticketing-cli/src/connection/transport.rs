@@ -21,7 +21,6 @@ const LATE_READ_TIMEOUT: Duration = Duration::from_millis(1);
 
 pub(crate) enum Transport {
     Plain(TcpStream),
-    #[cfg(feature = "tls")]
     Tls(Box<tls_stream::Stream>),
 }
 
@@ -71,7 +70,6 @@ impl Transport {
     pub(crate) fn read(&mut self, buffer: &mut [u8], deadline: &mut StepTimeout) -> Result<usize, String> {
         match self {
             Self::Plain(stream) => deadline.read(stream, |stream| stream, |stream| stream.read(buffer)),
-            #[cfg(feature = "tls")]
             Self::Tls(stream) => {
                 deadline.read(&mut **stream, |stream| &stream.sock, |stream| stream.read(buffer))
             }
@@ -79,7 +77,6 @@ impl Transport {
     }
 
     /// Performs the TLS handshake with the server at `address`.
-    #[cfg(feature = "tls")]
     pub(crate) fn tls_handshake(
         self,
         tls: &ClientTls,
@@ -92,12 +89,6 @@ impl Transport {
             Self::Tls(_) => Ok(self),
         }
     }
-
-    /// Unreachable: `ClientTls` is uninhabited without the `tls` feature.
-    #[cfg(not(feature = "tls"))]
-    pub(crate) fn tls_handshake(self, tls: &ClientTls, _: &str, _: &mut StepTimeout) -> Result<Self, Failed> {
-        match *tls {}
-    }
 }
 
 /// Non-blocking I/O for event loops. Call [`set_nonblocking`](Self::set_nonblocking) first.
@@ -109,7 +100,6 @@ impl Transport {
     pub(crate) const fn socket(&self) -> &TcpStream {
         match self {
             Self::Plain(stream) => stream,
-            #[cfg(feature = "tls")]
             Self::Tls(stream) => &stream.sock,
         }
     }
@@ -119,7 +109,6 @@ impl Transport {
     pub(crate) fn receive(&mut self, space: &mut [u8]) -> io::Result<usize> {
         match self {
             Self::Plain(stream) => stream.read(space),
-            #[cfg(feature = "tls")]
             Self::Tls(stream) => tls_stream::receive(stream, space),
         }
     }
@@ -130,7 +119,6 @@ impl Transport {
             let sent = match self {
                 Self::Plain(_) if bytes.is_empty() => return Ok(true),
                 Self::Plain(stream) => stream.write(bytes),
-                #[cfg(feature = "tls")]
                 Self::Tls(stream) => match tls_stream::send(stream, bytes) {
                     Ok(_) if bytes.is_empty() => return Ok(true),
                     sent => sent,
@@ -151,7 +139,6 @@ impl Write for Transport {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         match self {
             Self::Plain(stream) => stream.write(bytes),
-            #[cfg(feature = "tls")]
             Self::Tls(stream) => stream.write(bytes),
         }
     }
@@ -159,7 +146,6 @@ impl Write for Transport {
     fn flush(&mut self) -> io::Result<()> {
         match self {
             Self::Plain(stream) => stream.flush(),
-            #[cfg(feature = "tls")]
             Self::Tls(stream) => stream.flush(),
         }
     }
@@ -180,7 +166,6 @@ fn left_until(deadline: Instant) -> Result<Duration, String> {
     if left.is_zero() { Err(NO_RESPONSE.to_owned()) } else { Ok(left) }
 }
 
-#[cfg(feature = "tls")]
 mod tls_stream {
     use std::io::{self, ErrorKind, Read as _, Write as _};
     use std::net::TcpStream;

@@ -224,7 +224,6 @@ impl AdminClient {
         ticketing_program::configure_socket(&stream).map_err(|error| self.unreachable(error))?;
         match &self.tls {
             None => self.http_handshake(stream).await,
-            #[cfg(feature = "tls")]
             Some(tls) => {
                 let name = tls.name_at(&self.address).ok_or_else(|| {
                     Failure::usage(format_args!(
@@ -236,8 +235,6 @@ impl AdminClient {
                 let stream = connector.connect(name, stream).await;
                 self.http_handshake(stream.map_err(|error| self.refused(&error))?).await
             }
-            #[cfg(not(feature = "tls"))]
-            Some(tls) => match *tls {},
         }
     }
 
@@ -262,7 +259,6 @@ impl AdminClient {
         )
     }
 
-    #[cfg(feature = "tls")]
     fn refused(&self, error: &std::io::Error) -> Failure {
         use ticketing_proto::tls::rustls::{CertificateError, Error};
 

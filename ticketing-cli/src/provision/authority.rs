@@ -9,6 +9,11 @@ use rcgen::{
 };
 use ticketing_program::input::read_pem;
 use ticketing_program::{Credentials, SecretSource};
+use ticketing_proto::tls::rustls::RootCertStore;
+use ticketing_proto::tls::rustls::client::verify_server_cert_signed_by_trust_anchor;
+use ticketing_proto::tls::rustls::pki_types::UnixTime;
+use ticketing_proto::tls::rustls::server::ParsedCertificate;
+use ticketing_proto::tls::{PemInput, crypto_provider, pem};
 
 use super::files;
 use crate::exit::Failure;
@@ -101,14 +106,7 @@ impl Authority {
 }
 
 /// Returns whether the first certificate in `chain` was valid at `time` under the first one in `authority`.
-#[cfg(feature = "tls")]
 fn is_signed_by(chain: &[u8], authority: &str, time: Duration) -> bool {
-    use ticketing_proto::tls::rustls::RootCertStore;
-    use ticketing_proto::tls::rustls::client::verify_server_cert_signed_by_trust_anchor;
-    use ticketing_proto::tls::rustls::pki_types::UnixTime;
-    use ticketing_proto::tls::rustls::server::ParsedCertificate;
-    use ticketing_proto::tls::{PemInput, crypto_provider, pem};
-
     let first = |input, text| pem::certificates(input, text).ok()?.into_iter().next();
     let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(first(PemInput::Roots, authority.as_bytes()));
@@ -117,11 +115,6 @@ fn is_signed_by(chain: &[u8], authority: &str, time: Duration) -> bool {
     let algorithms = crypto_provider().signature_verification_algorithms.all;
     let time = UnixTime::since_unix_epoch(time);
     verify_server_cert_signed_by_trust_anchor(&parsed, &roots, &[], time, algorithms).is_ok()
-}
-
-#[cfg(not(feature = "tls"))]
-const fn is_signed_by(_: &[u8], _: &str, _: Duration) -> bool {
-    false
 }
 
 /// Returns a new ECDSA P-256 key in PEM.
@@ -151,7 +144,7 @@ fn since_epoch(time: SystemTime) -> Duration {
     Duration::from_secs(time.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs())
 }
 
-#[cfg(all(test, feature = "tls"))]
+#[cfg(test)]
 mod tests {
     use std::fs;
 

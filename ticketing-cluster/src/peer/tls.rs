@@ -10,15 +10,14 @@ use std::time::Duration;
 use sha2::{Digest as _, Sha256};
 use ticketing_host::calendar::utc;
 use ticketing_proto::address::host_of;
-use ticketing_proto::tls::{PemInput, TlsConfigError, TlsError, pem};
+use ticketing_proto::tls::{PemInput, TlsConfigError, TlsError, crypto_provider, pem};
 use tokio_rustls::rustls::client::WebPkiServerVerifier;
 use tokio_rustls::rustls::client::danger::ServerCertVerifier as _;
 use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use tokio_rustls::rustls::server::danger::ClientCertVerifier;
 use tokio_rustls::rustls::server::{ParsedCertificate, WebPkiClientVerifier};
 use tokio_rustls::rustls::{
-    self, AlertDescription, CertificateError, ClientConfig, RootCertStore, ServerConfig, crypto::ring,
-    version::TLS13,
+    self, AlertDescription, CertificateError, ClientConfig, RootCertStore, ServerConfig, version::TLS13,
 };
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
@@ -112,8 +111,7 @@ impl PeerTls {
             roots.add(authority).map_err(|_| damaged(AUTHORITY, index))?;
         }
         let roots = Arc::new(roots);
-        #[allow(deprecated, clippy::allow_attributes, reason = "rustls 0.23.48 and later deprecate ring")]
-        let provider = Arc::new(ring::default_provider());
+        let provider = crypto_provider();
         let client_verifier =
             WebPkiClientVerifier::builder_with_provider(Arc::clone(&roots), Arc::clone(&provider))
                 .build()

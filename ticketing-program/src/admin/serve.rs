@@ -55,8 +55,9 @@ pub(super) async fn serve_one(
                     }
                 }
             }
+            // The type is inhabited if another crate enables the core's `tls`.
             #[cfg(not(feature = "tls"))]
-            Some(tls) => match *tls {},
+            Some(_) => unreachable!("this build refuses the TLS options"),
         }
     };
     tokio::select! {

@@ -46,10 +46,10 @@ mod normalize;
 
 #[cfg(feature = "tls")]
 mod client;
-#[cfg(feature = "pem")]
+#[cfg(feature = "tls")]
 #[doc(hidden)]
 pub mod pem;
-#[cfg(feature = "pem")]
+#[cfg(feature = "tls")]
 mod provider;
 #[cfg(feature = "tls")]
 mod server;
@@ -65,7 +65,7 @@ pub use normalize::normalize_pem;
 
 #[cfg(feature = "tls")]
 pub use client::{ClientTls, Roots};
-#[cfg(feature = "pem")]
+#[cfg(feature = "tls")]
 pub use provider::crypto_provider;
 #[cfg(feature = "tls")]
 pub use rustls;

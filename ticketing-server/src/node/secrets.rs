@@ -36,7 +36,7 @@ pub(super) fn reload(path: &Path, node: &NodeHandle, client_files: &[PathBuf]) -
 pub(super) fn validate(files: &SecurityFiles) -> Result<Loaded, Failure> {
     let credentials = match files.clone() {
         SecurityFiles::Secret(path) => Credentials::new(SecretSource::File(path), None, None)?,
-        SecurityFiles::Tls { certificate, key } if cfg!(feature = "tls") => {
+        SecurityFiles::Tls { certificate, key } => {
             Credentials::new(SecretSource::None, Some(certificate), Some(key))?
         }
         _ => Credentials::default(),
