@@ -70,10 +70,11 @@ pub(super) async fn handle(
 async fn respond(state: &Arc<State>, exchange: &Exchange, request: Request<Incoming>) -> Result<ApiResponse> {
     let path = request.uri().path();
     let is_read = matches!(*request.method(), Method::GET | Method::HEAD);
-    // Health checks often send no `Host`, or an arbitrary one.
+    // Health checks often send no `Host`, or an arbitrary one. HAProxy's default method is OPTIONS.
+    let is_check = is_read || request.method() == Method::OPTIONS;
     match path {
-        "/livez" if is_read => return Ok(text(StatusCode::OK, "live\n")),
-        "/readyz" if is_read => {
+        "/livez" if is_check => return Ok(text(StatusCode::OK, "live\n")),
+        "/readyz" if is_check => {
             let (overview, node) = state.snapshot();
             let (is_ready, remark) = readiness(&overview, node.as_ref());
             let remark = remark.map_or_default(|remark| format!(": {remark}"));

@@ -45,6 +45,25 @@ fn an_unknown_or_invalid_field_is_named() {
 }
 
 #[test]
+fn only_the_health_routes_answer_options_and_without_cors_headers() {
+    let (_server, api) = Api::start(&[]);
+    let options = |path: &str| format!("OPTIONS {path} HTTP/1.0\r\nOrigin: https://site.example\r\n\r\n");
+    for (sent, is_answered) in [
+        (api.open(&options("/readyz")), true),
+        (api.open_admin(&options("/readyz")), true),
+        (api.open_admin(&options("/livez")), true),
+        (api.open(&options("/v1/acquire")), false),
+        (api.open(&options("/v1/openapi.json")), false),
+        (api.open_admin(&options("/metrics")), false),
+        (api.open_admin(&options("/")), false),
+    ] {
+        let response = sent.text().to_lowercase();
+        assert_eq!(response.starts_with("http/1.0 200"), is_answered, "{response}");
+        assert!(!response.contains("access-control"), "{response}");
+    }
+}
+
+#[test]
 fn unambiguous_variants_are_accepted() {
     let (_server, api) = Api::start(&[]);
     for (key, wait, lease, seconds) in [("a", "10", "100s", 100.0), ("b", "1h 30m", "3m", 180.0)] {

@@ -99,6 +99,10 @@ impl Api {
         self.send("acquire", json!({"key": "k", "wait": 600, "lease": 250, "request_id": request_id}))
     }
 
+    pub(super) fn open_admin(&self, bytes: &str) -> Sent {
+        Sent::to(self.admin, bytes)
+    }
+
     pub(super) fn admin(&self, path: &str) -> Sent {
         let headers = format!("Host: localhost\r\nAuthorization: Bearer {ADMIN_TOKEN}");
         Sent::to(self.admin, &format!("GET {path} HTTP/1.1\r\n{headers}\r\n\r\n"))
