@@ -281,6 +281,12 @@ fn check_config_lists_the_prefixes_and_no_secret() {
 fn a_reload_rejects_a_malformed_line_and_keeps_the_prefixes() {
     let fixture = scoped(&[]);
     reload(&fixture, "credentials", &format!("team-a {OLD} a/ // by the ops team"), "line 1: field 4");
+    reload(
+        &fixture,
+        "credentials",
+        &format!("team-a {OLD} ops/ mode=ro"),
+        "field 4 is in the place of a prefix",
+    );
     let mut client = connect(&fixture, OLD);
     client.acquire(0, 250, 1, "ops/k");
     assert_eq!(client.acquired("ops/k").0, b'B');
