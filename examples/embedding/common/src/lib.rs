@@ -4,6 +4,8 @@
 mod application;
 
 use std::io;
+use std::iter;
+use std::os::fd::AsFd as _;
 use std::thread;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -14,6 +16,14 @@ use ticketing_proto::server::ServerConfig;
 use ticketing_proto::wire::auth::Secret;
 
 pub use application::{Application, NotImplemented};
+
+/// How long a server leaves its listener alone after a failed accept. The connection stays in the backlog if descriptors
+/// or memory are short, so an immediate retry would spin.
+pub const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+
+/// The descriptors that connections must leave free: for the listener, the runtime, a state file and its directory, and
+/// connections that are accepted only to be rejected.
+const SPARE_DESCRIPTORS: usize = 32;
 
 /// Returns bytes from the OS's secure random source.
 ///
@@ -55,6 +65,25 @@ pub fn configure_accepted<'a>(stream: impl Into<SockRef<'a>>) -> io::Result<()> 
 pub fn reset_at_close<'a>(stream: impl Into<SockRef<'a>>) {
     // If this fails, the connection still closes, but later.
     let _ = stream.into().set_linger(Some(Duration::ZERO));
+}
+
+/// Lowers the connection limit to what the free file descriptors allow, so that idle clients cannot keep a server from
+/// saving its state.
+///
+/// # Errors
+/// Fails if no descriptor is left for a connection.
+pub fn fit_to_descriptors(limits: Limits) -> io::Result<Limits> {
+    // Unlike `ulimit -n`, this count allows for the descriptors that the process has inherited or opened.
+    let copies = iter::from_fn(|| io::stderr().as_fd().try_clone_to_owned().ok());
+    let free: Vec<_> = copies.take(limits.connections as usize + SPARE_DESCRIPTORS).collect();
+    let connections = free.len().saturating_sub(SPARE_DESCRIPTORS) as u32;
+    if connections == 0 {
+        return Err(io::Error::other("no file descriptors are left for connections; raise `ulimit -n`"));
+    }
+    if connections < limits.connections {
+        eprintln!("admitting only {connections} connections; raise `ulimit -n` for {}", limits.connections);
+    }
+    Ok(Limits { connections, ..limits })
 }
 
 /// Returns a server's configuration. The first fencing token is derived from the time and a random value (FI-8). A

@@ -78,7 +78,10 @@ pub async fn accept(listener: &TcpListener) -> TcpStream {
         match listener.accept().await {
             Ok((stream, _)) if embedding_common::configure_accepted(&stream).is_ok() => return stream,
             Ok(_) => {}
-            Err(_) => sleep(Duration::from_millis(100)).await,
+            Err(error) => {
+                eprintln!("cannot accept a connection: {error}");
+                sleep(embedding_common::ACCEPT_PAUSE).await;
+            }
         }
     }
 }

@@ -16,7 +16,7 @@ use compio::BufResult;
 use compio::io::{AsyncRead, AsyncWrite};
 use compio::net::{TcpListener, TcpStream};
 use compio::runtime::spawn;
-use embedding_common::{random, reset_at_close, server_arguments, server_config};
+use embedding_common::{fit_to_descriptors, random, reset_at_close, server_arguments, server_config};
 use embedding_compio::{Signal, accept, console, give_way, now, runtime, write, yield_for_input};
 use futures_util::StreamExt as _;
 use futures_util::future::select;
@@ -179,7 +179,8 @@ impl Node {
 
 fn main() -> Result<(), Box<dyn Error>> {
     let (address, secret) = server_arguments()?;
-    let mut hub = Hub::new(now(), server_config(secret, Limits::default()))?;
+    let limits = fit_to_descriptors(Limits::default())?;
+    let mut hub = Hub::new(now(), server_config(secret, limits))?;
     hub.offer_extension(true);
     let hub = RefCell::new(hub);
     let node = Node { hub, peers: RefCell::default(), timer: Signal::default(), gone: Signal::default() };

@@ -14,12 +14,16 @@ use std::net::Shutdown;
 use std::process::exit;
 
 use embassy_executor::Spawner;
-use embedding_common::{configure_accepted, random, reset_at_close, server_arguments, server_config};
+use embedding_common::{
+    ACCEPT_PAUSE, configure_accepted, fit_to_descriptors, random, reset_at_close, server_arguments,
+    server_config,
+};
 use embedding_embassy::{Input, Network, now};
 use mio::net::{TcpListener, TcpStream};
 use ticketing_proto::id::ConnectionId;
 use ticketing_proto::limits::{Limits, READ_BUFFER_LEN};
 use ticketing_proto::server::{CloseReason, Server, ServerEvent};
+use ticketing_proto::time::Instant;
 
 const LIMITS: Limits = Limits {
     connections: 250,
@@ -40,6 +44,8 @@ struct Node {
     network: Network,
     /// `None` once shutdown begins.
     listener: Option<TcpListener>,
+    /// The end of the pause after a failed accept.
+    paused_until: Option<Instant>,
     streams: BTreeMap<ConnectionId, TcpStream>,
     batch: Vec<u8>,
 }
@@ -47,6 +53,7 @@ struct Node {
 impl Node {
     fn handle_input(&mut self, input: &Input) {
         match *input {
+            Input::Ready(LISTENER) if self.paused_until.is_some() => {}
             Input::Ready(LISTENER) => self.accept(),
             Input::Ready(number) => {
                 self.read(ConnectionId::new(number));
@@ -66,7 +73,11 @@ impl Node {
             let mut stream = match listener.accept() {
                 Ok((stream, _)) => stream,
                 Err(error) if error.kind() == ErrorKind::WouldBlock => return,
-                Err(_) => continue,
+                Err(error) => {
+                    eprintln!("cannot accept a connection: {error}");
+                    self.paused_until = Some(now() + ACCEPT_PAUSE);
+                    return;
+                }
             };
             // Close a rejected connection without a response (AD-4).
             if configure_accepted(&stream).is_ok()
@@ -154,14 +165,18 @@ async fn serve() -> Result<(), Box<dyn Error>> {
     let mut listener = TcpListener::bind(address.parse()?)?;
     println!("ready on {}", listener.local_addr()?);
     network.watch(LISTENER, &mut listener)?;
-    let mut server = Server::new(now(), server_config(secret, LIMITS))?;
+    let mut server = Server::new(now(), server_config(secret, fit_to_descriptors(LIMITS)?))?;
     server.change(now(), |hub| hub.offer_extension(true));
     let streams = BTreeMap::new();
     let batch = Vec::new();
-    let mut node = Node { server, network, listener: Some(listener), streams, batch };
+    let mut node = Node { server, network, listener: Some(listener), paused_until: None, streams, batch };
     while node.listener.is_some() || !node.server.is_drained() {
-        let inputs = node.network.wait(node.server.poll_timeout()).await;
+        let deadline = node.server.poll_timeout().into_iter().chain(node.paused_until).min();
+        let inputs = node.network.wait(deadline).await;
         inputs.iter().for_each(|input| node.handle_input(input));
+        if node.paused_until.take_if(|until| *until <= now()).is_some() {
+            node.accept();
+        }
         if node.server.poll_timeout().is_some_and(|deadline| deadline <= now()) {
             node.server.handle_timeout(now());
         }

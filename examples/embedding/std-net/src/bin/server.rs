@@ -16,7 +16,10 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 
-use embedding_common::{configure_accepted, random, reset_at_close, server_arguments, server_config};
+use embedding_common::{
+    ACCEPT_PAUSE, configure_accepted, fit_to_descriptors, random, reset_at_close, server_arguments,
+    server_config,
+};
 use rustix::event::{PollFd, PollFlags, poll};
 use ticketing_proto::id::ConnectionId;
 use ticketing_proto::limits::{Limits, READ_BUFFER_LEN};
@@ -34,7 +37,8 @@ fn main() -> Result<(), Box<dyn Error>> {
     let lock = File::open(&directory)?;
     lock.try_lock().map_err(|error| format!("cannot lock STATE_DIR: {error}"))?;
 
-    let mut hub = Hub::new(now(), server_config(secret, Limits::default()))?;
+    let limits = fit_to_descriptors(Limits::default())?;
+    let mut hub = Hub::new(now(), server_config(secret, limits))?;
     match fs::read(directory.join("state")) {
         Ok(bytes) => hub.restore(now(), Stored::Snapshot(&bytes))?,
         Err(error) if error.kind() == ErrorKind::NotFound => hub.restore(now(), Stored::Nothing)?,
@@ -44,7 +48,12 @@ fn main() -> Result<(), Box<dyn Error>> {
     let listener = TcpListener::bind(address)?;
     listener.set_nonblocking(true)?;
     println!("ready on {}", listener.local_addr()?);
-    let mut node = Node { server: Server::with_hub(hub), listener: Some(listener), peers: BTreeMap::new() };
+    let mut node = Node {
+        server: Server::with_hub(hub),
+        listener: Some(listener),
+        paused_until: None,
+        peers: BTreeMap::new(),
+    };
     loop {
         if let Some(event) = node.server.poll_event() {
             match event {
@@ -90,6 +99,8 @@ struct Node {
     server: Server,
     /// `None` once the shutdown begins.
     listener: Option<TcpListener>,
+    /// The end of the pause after a failed accept.
+    paused_until: Option<Instant>,
     peers: BTreeMap<ConnectionId, Peer>,
 }
 
@@ -110,8 +121,11 @@ impl Node {
     fn wait(&mut self) -> Result<(), Box<dyn Error>> {
         let console = io::stdin();
         let mut watched = Vec::new();
+        self.paused_until.take_if(|until| *until <= now());
         if let Some(listener) = &self.listener {
-            watched.push((Source::Listener, PollFd::new(listener, PollFlags::IN)));
+            if self.paused_until.is_none() {
+                watched.push((Source::Listener, PollFd::new(listener, PollFlags::IN)));
+            }
             watched.push((Source::Console, PollFd::new(&console, PollFlags::IN)));
         }
         for (&id, peer) in &self.peers {
@@ -123,8 +137,8 @@ impl Node {
             }
         }
         let (sources, mut fds): (Vec<_>, Vec<_>) = watched.into_iter().unzip();
-        let timeout =
-            self.server.poll_timeout().map(|at| at.saturating_since(now()).try_into()).transpose()?;
+        let deadline = self.server.poll_timeout().into_iter().chain(self.paused_until).min();
+        let timeout = deadline.map(|at| at.saturating_since(now()).try_into()).transpose()?;
         rustix::io::retry_on_intr(|| poll(&mut fds, timeout.as_ref()))?;
         let ready = sources.into_iter().zip(fds).filter(|(_, fd)| !fd.revents().is_empty());
         let ready: Vec<Source> = ready.map(|(source, _)| source).collect();
@@ -159,7 +173,16 @@ impl Node {
 
     fn accept(&mut self) {
         let Some(listener) = &self.listener else { return };
-        for stream in listener.incoming().take(ROUNDS).map_while(Result::ok) {
+        for accepted in listener.incoming().take(ROUNDS) {
+            let stream = match accepted {
+                Ok(stream) => stream,
+                Err(error) if error.kind() == ErrorKind::WouldBlock => return,
+                Err(error) => {
+                    eprintln!("cannot accept a connection: {error}");
+                    self.paused_until = Some(now() + ACCEPT_PAUSE);
+                    return;
+                }
+            };
             // Close a rejected connection without a response (AD-4).
             if stream.set_nonblocking(true).and_then(|()| configure_accepted(&stream)).is_ok()
                 && let Ok(id) = self.server.accept(now(), random())
