@@ -165,12 +165,13 @@ pub enum TlsConfigError {
     /// The key is protected by a password.
     #[error("the key is encrypted with a password; provide an unencrypted key")]
     EncryptedKey,
-    /// The key is not RSA of 2048, 3072 or 4096 bits, ECDSA on P-256 or P-384, or Ed25519, or is an ECDSA key without
-    /// its public key.
+    /// The key is not RSA of 2048, 3072 or 4096 bits, ECDSA on P-256 or P-384, or Ed25519. An ECDSA key must also name
+    /// its curve, and include its uncompressed public key.
     #[error(
-        "unsupported key; an ECDSA key from Java's keytool lacks the embedded public key, which \
-         `openssl ec -in key.pem -out new.pem` adds; the supported types are RSA of 2048, 3072 or 4096 bits, ECDSA on \
-         P-256 or P-384, and Ed25519"
+        "unsupported key; the supported types are RSA of 2048, 3072 or 4096 bits, ECDSA on P-256 or P-384, and \
+         Ed25519; convert an ECDSA key from Java's keytool, or one with explicit curve parameters, with \
+         `openssl ec -in key.pem -param_enc named_curve -out new.pem`; for explicit parameters, also reissue the \
+         certificate for the new key"
     )]
     UnsupportedKey,
     /// The private key does not match the certificate.

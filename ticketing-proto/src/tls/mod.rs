@@ -47,6 +47,8 @@ mod normalize;
 #[cfg(feature = "tls")]
 mod client;
 #[cfg(feature = "tls")]
+mod ec_key;
+#[cfg(feature = "tls")]
 #[doc(hidden)]
 pub mod pem;
 #[cfg(feature = "tls")]

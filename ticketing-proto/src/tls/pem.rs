@@ -5,6 +5,7 @@ use alloc::vec::Vec;
 use rustls::pki_types::pem::{self, PemObject as _};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
+use super::ec_key::with_fixed_length;
 use super::error::{PemFault, PemInput, TlsConfigError};
 use super::normalize::normalize_pem;
 
@@ -65,7 +66,7 @@ pub fn private_key(text: &[u8]) -> Result<PrivateKeyDer<'static>, TlsConfigError
     if contains(text, b"-----BEGIN ENCRYPTED PRIVATE KEY-----") || contains(text, b"Proc-Type: 4,ENCRYPTED") {
         return Err(TlsConfigError::EncryptedKey);
     }
-    PrivateKeyDer::from_pem_slice(&normalize_pem(text)).map_err(|error| {
+    PrivateKeyDer::from_pem_slice(&normalize_pem(text)).map(with_fixed_length).map_err(|error| {
         malformed(&error).map_or(TlsConfigError::NoPrivateKey, |fault| TlsConfigError::MalformedPem {
             input: PemInput::Key,
             fault,

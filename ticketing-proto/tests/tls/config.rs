@@ -1,8 +1,13 @@
+use std::iter;
+
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+use rcgen::{CertificateParams, KeyPair};
 use ticketing_proto::client::{Broker, BrokerConfig, ConfigError};
 use ticketing_proto::tls::rustls::pki_types::CertificateDer;
 use ticketing_proto::tls::{ClientTls, PemFault, PemInput, Roots, ServerTls, TlsConfigError};
 use ticketing_test_support::certificates::{Authority, Calendar, Identity};
 use ticketing_test_support::tls::{START, World};
+use yasna::models::TaggedDerValue;
 
 fn server(certificate: &str, key: &str) -> Result<ServerTls, TlsConfigError> {
     ServerTls::from_pem(certificate.as_bytes(), key.as_bytes(), Calendar::valid().provider())
@@ -27,6 +32,54 @@ fn chain_and_key_load_despite_other_file_content() {
         "-----BEGIN RSA PRIVATE KEY-----\nProc-Type: 4,ENCRYPTED\nAAAA\n-----END RSA PRIVATE KEY-----";
     server(&format!("{encrypted}\n{certificate}\0"), &key).expect("another key and a terminator");
     assert_ne!(one, server(&certificate, &key).expect("two files"), "sessions are not shared");
+}
+
+/// Returns a key in PEM with the secret that `change` makes of the original one.
+#[expect(
+    clippy::redundant_closure_for_method_calls,
+    reason = "the method fixes a lifetime that yasna leaves open"
+)]
+fn with_secret(key: &KeyPair, is_sec1: bool, change: impl Fn(&[u8]) -> Vec<u8>) -> String {
+    let read = |der: &[u8]| {
+        yasna::parse_der(der, |reader| reader.collect_sequence_of(|field| field.read_tagged_der())).unwrap()
+    };
+    let write = |fields: &[TaggedDerValue]| {
+        yasna::construct_der(|der| {
+            der.write_sequence(|all| fields.iter().for_each(|field| all.next().write_tagged_der(field)));
+        })
+    };
+    let mut outer = read(key.serialized_der());
+    let mut inner = read(outer[2].as_bytes().unwrap());
+    inner[1] = TaggedDerValue::from_octetstring(change(inner[1].as_bytes().unwrap()));
+    outer[2] = TaggedDerValue::from_octetstring(write(&inner));
+    let (label, fields) = if is_sec1 { ("EC PRIVATE KEY", inner) } else { ("PRIVATE KEY", outer) };
+    format!("-----BEGIN {label}-----\n{}\n-----END {label}-----\n", BASE64_STANDARD.encode(write(&fields)))
+}
+
+#[test]
+fn the_secret_of_an_ecdsa_key_may_be_encoded_like_an_integer() {
+    for algorithm in [&rcgen::PKCS_ECDSA_P256_SHA256, &rcgen::PKCS_ECDSA_P384_SHA384] {
+        let generate = || KeyPair::generate_for(algorithm).unwrap();
+        let is_short = |key: &KeyPair| {
+            let without_zero = with_secret(key, true, |secret| secret.trim_prefix(&[0]).to_vec());
+            without_zero != with_secret(key, true, <[u8]>::to_vec)
+        };
+        for key in [generate(), iter::repeat_with(generate).find(is_short).unwrap()] {
+            let certificate = CertificateParams::default().self_signed(&key).unwrap().pem();
+            for is_sec1 in [true, false] {
+                let load = |change: fn(&[u8]) -> Vec<u8>| {
+                    server(&certificate, &with_secret(&key, is_sec1, change)).map(drop)
+                };
+                assert_eq!(load(<[u8]>::to_vec), Ok(()));
+                assert_eq!(load(|secret| [&[0], secret].concat()), Ok(()));
+                assert_eq!(load(|secret| secret.trim_prefix(&[0]).to_vec()), Ok(()));
+                let unsupported = Err(TlsConfigError::UnsupportedKey);
+                assert_eq!(load(|secret| [&[1], secret].concat()), unsupported);
+                assert_eq!(load(|secret| secret[..secret.len() - 1].to_vec()), unsupported);
+                assert_eq!(load(|_| Vec::new()), unsupported);
+            }
+        }
+    }
 }
 
 #[test]
