@@ -10,7 +10,7 @@ use std::time::Duration;
 use sha2::{Digest as _, Sha256};
 use ticketing_host::calendar::utc;
 use ticketing_proto::address::host_of;
-use ticketing_proto::tls::{PemInput, TlsConfigError, TlsError, crypto_provider, pem};
+use ticketing_proto::tls::{CertificateCause, PemInput, TlsConfigError, TlsError, crypto_provider, pem};
 use tokio_rustls::rustls::client::WebPkiServerVerifier;
 use tokio_rustls::rustls::client::danger::ServerCertVerifier as _;
 use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName, UnixTime};
@@ -100,7 +100,7 @@ impl PeerTls {
     pub fn from_pem(certificate: &[u8], key: &[u8], authority: &[u8]) -> Result<Self, PeerTlsError> {
         let chain = pem::certificates(PemInput::CertificateChain, certificate)
             .map_err(|error| malformed(CERTIFICATE, &error))?;
-        ParsedCertificate::try_from(&chain[0]).map_err(|_| damaged(CERTIFICATE, 0))?;
+        ParsedCertificate::try_from(&chain[0]).map_err(|error| damaged(CERTIFICATE, 0, &error))?;
         let key = pem::private_key(key).map_err(|error| malformed(KEY, &error))?;
         let authorities =
             pem::certificates(PemInput::Roots, authority).map_err(|error| malformed(AUTHORITY, &error))?;
@@ -108,7 +108,7 @@ impl PeerTls {
         let mut encoded = BTreeSet::new();
         for (index, authority) in authorities.into_iter().enumerate() {
             encoded.insert(authority.to_vec());
-            roots.add(authority).map_err(|_| damaged(AUTHORITY, index))?;
+            roots.add(authority).map_err(|error| damaged(AUTHORITY, index, &error))?;
         }
         let roots = Arc::new(roots);
         let provider = crypto_provider();
@@ -295,8 +295,12 @@ fn malformed(what: &'static str, error: &TlsConfigError) -> PeerTlsError {
     PeerTlsError::Malformed { what, why }
 }
 
-fn damaged(what: &'static str, index: usize) -> PeerTlsError {
-    let why = format!("certificate number {} is damaged or unsupported", index + 1);
+fn damaged(what: &'static str, index: usize, error: &rustls::Error) -> PeerTlsError {
+    let why = format!(
+        "certificate number {} is damaged or unsupported: {}",
+        index + 1,
+        CertificateCause::of(error)
+    );
     PeerTlsError::Malformed { what, why }
 }
 

@@ -1,11 +1,9 @@
 //! Finds what rustls would reject in a server's chain, whichever CAs a client trusts.
 
-use std::sync::OnceLock;
-
 use ticketing_proto::tls::crypto_provider;
 use ticketing_proto::tls::rustls::pki_types::{
     AlgorithmIdentifier, CertificateDer, InvalidSignature, ServerName, SignatureVerificationAlgorithm,
-    TrustAnchor, UnixTime, alg_id,
+    TrustAnchor, UnixTime,
 };
 use webpki::{EndEntityCert, Error, KeyUsage, anchor_from_trusted_cert};
 
@@ -13,8 +11,6 @@ use super::CertificateFault;
 
 /// A public key with an empty algorithm and no bits, which only an [`UnknownKey`] matches.
 const UNKNOWN_KEY: &[u8] = &[0x30, 0, 0x03, 1, 0];
-/// The length of the longest ECDSA signature on P-384, in bytes.
-const MAX_ECDSA_SIGNATURE: usize = 104;
 
 /// Returns a fault if the server certificate can match no name.
 pub(super) fn name_fault(chain: &[CertificateDer<'_>]) -> Option<CertificateFault> {
@@ -52,15 +48,13 @@ fn verify(chain: &[CertificateDer<'_>], now: UnixTime) -> Option<Result<(), Cert
     let issuer =
         [TrustAnchor { subject: last.issuer().into(), subject_public_key_info: key, name_constraints: None }];
     let supported = crypto_provider().signature_verification_algorithms.all;
-    let fault = OnceLock::new();
-    let stand_ins: Vec<_> =
-        supported.iter().map(|&algorithm| UnknownKey { algorithm, fault: &fault }).collect();
+    let stand_ins: Vec<_> = supported.iter().copied().map(UnknownKey).collect();
     let mut algorithms = supported.to_vec();
     algorithms.extend(stand_ins.iter().map(|it| it as &dyn SignatureVerificationAlgorithm));
     let first = EndEntityCert::try_from(first).ok()?;
     let usage = KeyUsage::server_auth();
     let fault = match first.verify_for_usage(&algorithms, &issuer, intermediates, now, usage, None, None) {
-        Ok(_) => return Some(fault.get().cloned().map_or(Ok(()), Err)),
+        Ok(_) => return Some(Ok(())),
         Err(Error::UnsupportedSignatureAlgorithmContext(_)) => CertificateFault::UnsupportedSignature,
         Err(Error::UnsupportedSignatureAlgorithmForPublicKeyContext(_)) => {
             CertificateFault::Chain { cause: "its key or curve is unsupported, or did not sign".to_owned() }
@@ -74,24 +68,12 @@ fn verify(chain: &[CertificateDer<'_>], now: UnixTime) -> Option<Result<(), Cert
     Some(Err(fault))
 }
 
-/// Accepts any signature by a CA that is not in the chain, and infers the size of its key from the signature's length.
+/// Accepts any signature of one supported algorithm by a CA that is not in the chain.
 #[derive(Debug)]
-struct UnknownKey<'a> {
-    algorithm: &'a dyn SignatureVerificationAlgorithm,
-    fault: &'a OnceLock<CertificateFault>,
-}
+struct UnknownKey(&'static dyn SignatureVerificationAlgorithm);
 
-impl SignatureVerificationAlgorithm for UnknownKey<'_> {
-    fn verify_signature(&self, _: &[u8], _: &[u8], signature: &[u8]) -> Result<(), InvalidSignature> {
-        let bits = 8 * signature.len();
-        let key = match self.algorithm.public_key_alg_id() {
-            alg_id::RSA_ENCRYPTION if !(2048..=8192).contains(&bits) => format!("RSA of {bits} bits"),
-            alg_id::ECDSA_P256 | alg_id::ECDSA_P384 if signature.len() > MAX_ECDSA_SIGNATURE => {
-                "P-521, or another curve above P-384".to_owned()
-            }
-            _ => return Ok(()),
-        };
-        _ = self.fault.set(CertificateFault::UnsupportedAuthority { key });
+impl SignatureVerificationAlgorithm for UnknownKey {
+    fn verify_signature(&self, _: &[u8], _: &[u8], _: &[u8]) -> Result<(), InvalidSignature> {
         Ok(())
     }
 
@@ -100,6 +82,6 @@ impl SignatureVerificationAlgorithm for UnknownKey<'_> {
     }
 
     fn signature_alg_id(&self) -> AlgorithmIdentifier {
-        self.algorithm.signature_alg_id()
+        self.0.signature_alg_id()
     }
 }

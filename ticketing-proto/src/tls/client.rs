@@ -13,6 +13,7 @@ use rustls::{ConfigBuilder, DigitallySignedStruct, RootCertStore, SignatureSchem
 
 use crate::address::HostPort;
 
+use super::cause::CertificateCause;
 use super::error::{PemInput, TlsConfigError, TlsError};
 use super::pem;
 use super::provider::crypto_provider;
@@ -47,8 +48,11 @@ impl ClientTls {
             Roots::Pem(text) => {
                 let input = PemInput::Roots;
                 for (index, certificate) in pem::certificates(input, text)?.into_iter().enumerate() {
-                    let number = index + 1;
-                    store.add(certificate).map_err(|_| TlsConfigError::BadCertificate { input, number })?;
+                    store.add(certificate).map_err(|error| TlsConfigError::BadCertificate {
+                        input,
+                        number: index + 1,
+                        cause: CertificateCause::of(&error),
+                    })?;
                 }
             }
             Roots::Certificates(certificates) => {

@@ -1,6 +1,8 @@
 use alloc::boxed::Box;
 use core::fmt;
 
+use super::cause::CertificateCause;
+
 /// Describes the CAs whose signatures the [provider](super) can verify, for error messages.
 #[doc(hidden)]
 pub const SUPPORTED_AUTHORITY: &str = "a CA whose key is P-256, P-384, Ed25519, or RSA of 2048 to 8192 bits";
@@ -56,8 +58,8 @@ pub enum TlsError {
     #[error("the server's certificate has no subjectAltName; reissue it with one for the server's name")]
     NoName,
     /// The certificate is invalid for another reason.
-    #[error("the server's certificate is invalid")]
-    BadCertificate,
+    #[error("the server's certificate or its chain is invalid or unsupported: {0}")]
+    BadCertificate(CertificateCause),
     /// The peers have no TLS version, cipher suite or key type in common.
     #[error("no TLS version, cipher suite or key type in common with the peer")]
     Incompatible,
@@ -102,7 +104,7 @@ impl TlsError {
                 | Self::P521Authority
                 | Self::UnsupportedAuthority
                 | Self::NoName
-                | Self::BadCertificate
+                | Self::BadCertificate(_)
         )
     }
 }
@@ -152,12 +154,14 @@ pub enum TlsConfigError {
         input: PemInput,
     },
     /// A certificate block is invalid or unsupported.
-    #[error("{input}: certificate number {number} is invalid or unsupported")]
+    #[error("{input}: certificate number {number} is invalid or unsupported: {cause}")]
     BadCertificate {
         /// The affected input.
         input: PemInput,
         /// The position of the certificate, starting at 1.
         number: usize,
+        /// What is wrong with it.
+        cause: CertificateCause,
     },
     /// There is no key.
     #[error("the key has no `BEGIN PRIVATE KEY`, `BEGIN RSA PRIVATE KEY` or `BEGIN EC PRIVATE KEY` block")]

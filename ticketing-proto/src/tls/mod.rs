@@ -40,6 +40,7 @@
 //! rotates their keys on the system clock. A new certificate starts with an empty cache, so no client can
 //! resume past it.
 
+mod cause;
 mod channel;
 mod error;
 mod normalize;
@@ -61,6 +62,7 @@ mod stage;
 #[cfg(not(feature = "tls"))]
 mod absent;
 
+pub use cause::CertificateCause;
 pub(crate) use channel::Channel;
 pub use error::{PemFault, PemInput, SUPPORTED_AUTHORITY, TlsConfigError, TlsError};
 pub use normalize::normalize_pem;

@@ -5,6 +5,7 @@ use rustls::server::{ParsedCertificate, ServerConfig, ServerConnection, ServerSe
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::time_provider::TimeProvider;
 
+use super::cause::CertificateCause;
 use super::error::{PemInput, TlsConfigError};
 use super::pem;
 use super::provider::crypto_provider;
@@ -31,9 +32,13 @@ impl ServerTls {
     ) -> Result<Self, TlsConfigError> {
         let input = PemInput::CertificateChain;
         let chain = pem::certificates(input, certificate_chain)?;
-        let is_bad = |certificate| ParsedCertificate::try_from(certificate).is_err();
-        if let Some(index) = chain.iter().position(is_bad) {
-            return Err(TlsConfigError::BadCertificate { input, number: index + 1 });
+        let bad = |number, error: &rustls::Error| TlsConfigError::BadCertificate {
+            input,
+            number,
+            cause: CertificateCause::of(error),
+        };
+        for (number, certificate) in (1..).zip(&chain) {
+            ParsedCertificate::try_from(certificate).map_err(|error| bad(number, &error))?;
         }
         let provider = crypto_provider();
         let key = provider
@@ -43,7 +48,7 @@ impl ServerTls {
         let certified = CertifiedKey::new(chain, key);
         certified.keys_match().map_err(|error| match error {
             rustls::Error::InconsistentKeys(_) => TlsConfigError::KeyMismatch,
-            _ => TlsConfigError::BadCertificate { input, number: 1 },
+            _ => bad(1, &error),
         })?;
         let mut config = ServerConfig::builder_with_details(provider, time)
             .with_safe_default_protocol_versions()

@@ -9,6 +9,7 @@ use std::io::{self, BufRead as _, Read, Write as _};
 
 use rustls::{CertificateError, InvalidMessage, ServerConnection};
 
+use super::cause::CertificateCause;
 use super::{ClientTls, End, Opening, ServerTls, TlsError};
 
 /// The default maximum plaintext length of a record.
@@ -259,8 +260,13 @@ impl TlsError {
             Error::InvalidMessage(
                 InvalidMessage::InvalidContentType | InvalidMessage::UnknownProtocolVersion,
             ) if is_first => Self::NotTls,
-            Error::InvalidCertificate(error) => certificate_reason(error),
-            Error::NoCertificatesPresented => Self::BadCertificate,
+            Error::InvalidCertificate(fault) if let Some(explained) = certificate_reason(fault) => explained,
+            Error::InvalidCertificate(_) | Error::NoCertificatesPresented => {
+                match CertificateCause::of(error) {
+                    CertificateCause::CaUsedAsEndEntity => Self::AuthorityCertificate,
+                    cause => Self::BadCertificate(cause),
+                }
+            }
             Error::UnsupportedNameType => Self::WrongName,
             Error::PeerIncompatible(_) | Error::NoApplicationProtocol => Self::Incompatible,
             Error::AlertReceived(alert) => Self::Refused { alert: u8::from(*alert) },
@@ -276,8 +282,9 @@ impl TlsError {
     }
 }
 
-fn certificate_reason(error: &CertificateError) -> TlsError {
-    match error {
+/// Returns the error that explains a common fault, if there is one.
+fn certificate_reason(error: &CertificateError) -> Option<TlsError> {
+    Some(match error {
         CertificateError::UnknownIssuer => TlsError::UnknownIssuer,
         CertificateError::NotValidForNameContext { presented, .. } if presented.is_empty() => {
             TlsError::NoName
@@ -296,11 +303,6 @@ fn certificate_reason(error: &CertificateError) -> TlsError {
             ..
         } => TlsError::of_key(public_key_algorithm_id),
         CertificateError::UnsupportedSignatureAlgorithmContext { .. } => TlsError::UnsupportedSignature,
-        CertificateError::Other(error)
-            if matches!(error.0.downcast_ref(), Some(webpki::Error::CaUsedAsEndEntity)) =>
-        {
-            TlsError::AuthorityCertificate
-        }
-        _ => TlsError::BadCertificate,
-    }
+        _ => return None,
+    })
 }

@@ -4,7 +4,9 @@ use base64::prelude::{BASE64_STANDARD, Engine as _};
 use rcgen::{CertificateParams, KeyPair};
 use ticketing_proto::client::{Broker, BrokerConfig, ConfigError};
 use ticketing_proto::tls::rustls::pki_types::CertificateDer;
-use ticketing_proto::tls::{ClientTls, PemFault, PemInput, Roots, ServerTls, TlsConfigError};
+use ticketing_proto::tls::{
+    CertificateCause, ClientTls, PemFault, PemInput, Roots, ServerTls, TlsConfigError,
+};
 use ticketing_test_support::certificates::{Authority, Calendar, Identity};
 use ticketing_test_support::tls::{START, World};
 use yasna::models::TaggedDerValue;
@@ -121,7 +123,7 @@ fn errors_identify_missing_or_malformed_input() {
         (
             &*format!("{certificate}-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n"),
             &*key,
-            TlsConfigError::BadCertificate { input: chain, number: 2 },
+            TlsConfigError::BadCertificate { input: chain, number: 2, cause: CertificateCause::BadEncoding },
         ),
         (&*certificate, "", TlsConfigError::NoPrivateKey),
         (&*certificate, &*certificate, TlsConfigError::NoPrivateKey),
@@ -157,7 +159,10 @@ fn ca_file_must_be_valid_but_system_roots_may_be_skipped() {
     assert_eq!(roots(Roots::Pem(b"")), Err(TlsConfigError::NoCertificate { input }));
     let junk = "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n";
     let mixed = format!("{}{junk}", authority.pem());
-    assert_eq!(roots(Roots::Pem(mixed.as_bytes())), Err(TlsConfigError::BadCertificate { input, number: 2 }));
+    assert_eq!(
+        roots(Roots::Pem(mixed.as_bytes())),
+        Err(TlsConfigError::BadCertificate { input, number: 2, cause: CertificateCause::BadEncoding })
+    );
     let junk = || CertificateDer::from(vec![0; 3]);
     assert_eq!(roots(Roots::Certificates(vec![junk(), junk()])), Err(TlsConfigError::NoRoots { given: 2 }));
     assert_eq!(roots(Roots::Certificates(Vec::new())), Err(TlsConfigError::NoRoots { given: 0 }));
