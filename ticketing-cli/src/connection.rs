@@ -143,6 +143,7 @@ impl Connection {
             if let Some(challenge) = challenge {
                 match challenge {
                     b"Eauth_failed" => return Err(exit::WRONG_SECRET.to_owned()),
+                    b"Ebad_request" | b"Eline_too_long" => return Err(auth::HANDSHAKE_REFUSED.to_owned()),
                     b"Eno_leader" => return Err(NOT_FORWARDED.to_owned()),
                     _ => {}
                 }

@@ -67,6 +67,12 @@ class Forwarding(unittest.TestCase):
         net.acquire()
         self.assertEqual(net.kinds, [Auth])
 
+    def test_a_follower_that_refuses_the_handshake_is_reported(self) -> None:
+        net = Balancer(itertools.repeat([FOLLOWER, b"Ebad_request\n"]))
+        net.acquire(wait=2)
+        net.advance(3)
+        self.assertIn("PROXY header", str(net.outcomes[0]))
+
     def test_a_follower_that_cannot_forward_gives_a_definite_timeout_and_a_backoff(self) -> None:
         net = Balancer(itertools.repeat([FOLLOWER, b"Eno_leader\n"]))
         net.acquire(wait=5)

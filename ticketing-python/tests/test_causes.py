@@ -15,6 +15,7 @@ from ticketing_client import (
     Busy,
     Indeterminate,
     Loss,
+    Protocol,
     Released,
     StorageFailed,
     Timeout,
@@ -116,6 +117,22 @@ class Outages(ServerTest):
         net.acquire(wait=2)
         net.advance(6)
         self.assertEqual(net.kinds, [Auth])
+
+    def test_refused_handshake_is_named_and_proves_only_its_own_connection_harmless(self) -> None:
+        for refusal in (b"Ebad_request\n", b"Eline_too_long\n"):
+            for was_queued, kind in ((False, Protocol), (True, Indeterminate)):
+                net = Network()
+                if was_queued:
+                    net.reply(net.queue(wait=2), "I")
+                net.serve = lambda request, net=net, refusal=refusal: net.broker.handle_data(
+                    net.now, request.link, refusal
+                )
+                if not was_queued:
+                    net.acquire(wait=2)
+                net.advance(6)
+                self.assertEqual(net.kinds, [kind])
+                if not was_queued:
+                    self.assertIn("PROXY header", str(net.outcomes[0]))
 
     def test_unknown_outcome_names_a_refused_secret(self) -> None:
         net = Network()

@@ -358,7 +358,10 @@ fn read_extended(
     mut input: &[u8],
     now: Instant,
 ) -> Result<(), Stop> {
-    let malformed = |error: extended::Malformed| Stop::Protocol(error.to_string());
+    let malformed = |error| match error {
+        extended::Malformed::HandshakeRefused => Stop::Lost(error.to_string()),
+        _ => Stop::Protocol(error.to_string()),
+    };
     while let Some(frame) = decoder.next(&mut input).map_err(malformed)? {
         load.extended_reply(number, extended::Reply::parse(frame).map_err(malformed)?, now)?;
     }

@@ -9,6 +9,7 @@ mod extended;
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
+use ticketing_proto::client::ProtocolError;
 use ticketing_proto::client::less_drift;
 use ticketing_proto::id::{Owner, Token};
 use ticketing_proto::key::{Key, KeyRef};
@@ -256,7 +257,7 @@ impl Load {
             Reply::Moved { leader } => Err(Stop::Redirected(Some(leader.to_owned()))),
             Reply::Error(Reason::AuthFailed) => Err(Stop::Auth),
             Reply::Error(Reason::NotActive | Reason::NoLeader) => Err(Stop::Redirected(None)),
-            Reply::Error(_) => Err(Stop::Protocol("a valid request was rejected".to_owned())),
+            Reply::Error(reason) => Err(Stop::Protocol(ProtocolError::UnknownError(reason).to_string())),
         }
     }
 

@@ -1,14 +1,16 @@
 //! Client commands name the real cause of a failure or a long wait.
 
 use std::fs::File;
-use std::net::TcpListener;
+use std::io::{self, Write as _};
+use std::net::{TcpListener, TcpStream};
+use std::thread;
 
 use ticketing_testkit::port::Port;
 
 use crate::credentials::{OLD, scoped};
 use crate::input::assert_exit;
 use crate::operate::AdminServer;
-use crate::support::{Evidence, Running, eventually, ticketing};
+use crate::support::{Evidence, Running, Server, eventually, stderr, ticketing};
 
 #[test]
 fn keys_outside_the_prefixes_are_reported_as_such() {
@@ -43,6 +45,32 @@ fn a_long_wait_says_why_no_server_is_available_unless_quiet() {
     let _tls = start("tls", "acquire", silent.to_string(), &["k"]);
     eventually("the advice", || files.read("tls").contains("requires --tls"));
     assert_eq!((files.read("down").lines().count(), files.read("quiet")), (1, String::new()));
+}
+
+#[test]
+fn a_proxy_header_is_named_and_nothing_is_held() {
+    let server = Server::start();
+    let target = server.address();
+    let proxy = TcpListener::bind("127.0.0.1:0").expect("a port");
+    let address = proxy.local_addr().expect("bound").to_string();
+    thread::spawn(move || {
+        for mut client in proxy.incoming().map_while(Result::ok) {
+            let Ok(mut upstream) = TcpStream::connect(&target) else { return };
+            upstream.write_all(b"PROXY TCP4 127.0.0.1 127.0.0.1 1 2\r\n").expect("sent");
+            // The client's bytes would never be read as frames, so they are dropped here.
+            thread::spawn(move || {
+                io::copy(&mut upstream, &mut client)?;
+                io::copy(&mut client, &mut io::sink())
+            });
+        }
+    });
+    let call = |subcommand: &str, arguments: &[&str]| {
+        ticketing(subcommand).args(["-s", &address]).args(arguments).output().expect("it starts")
+    };
+    let run = call("run", &["-w", "2", "k", "--", "true"]);
+    assert_exit(&run, 69, "the server refused the handshake");
+    assert!(!stderr(&run).contains("may stay held"), "{run:?}");
+    assert_exit(&call("ping", &[]), 69, "PROXY header");
 }
 
 #[test]

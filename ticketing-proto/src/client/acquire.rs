@@ -381,6 +381,9 @@ impl Acquire {
             _ if links.is_locked_out() => AcquireError::Auth,
             Some(Failure::Protocol(error)) => AcquireError::Protocol(error),
             Some(Failure::Tls(error)) => AcquireError::Protocol(error.into()),
+            Some(Failure::HandshakeRefused) => {
+                AcquireError::Protocol(extended::Malformed::HandshakeRefused.into())
+            }
             _ if was_redirected && !links.are_all_down() => {
                 let unreached = Unreached {
                     connect_error: None,

@@ -78,6 +78,9 @@ impl Reader {
             {
                 return Ok(Some(Incoming::Reply(Reply::Error(reason))));
             }
+            if self.is_forwarded && matches!(line, b"Ebad_request" | b"Eline_too_long") {
+                return Err(extended::Malformed::HandshakeRefused.into());
+            }
             let nonce = parse_challenge(line)?;
             let mut response = respond(secret, nonce).to_vec();
             let offered = extended::offered(nonce);

@@ -19,7 +19,7 @@ use super::timers::earlier;
 use crate::id::{ConnectionId, Owner, Token};
 use crate::time::Instant;
 use crate::tls::{End, TlsError};
-use crate::wire::extended::Features;
+use crate::wire::extended::{Features, Malformed};
 use crate::wire::{Reason, Reply, Request};
 
 mod extended;
@@ -228,6 +228,11 @@ impl BrokerState {
                     self.end_session(now, link, Failure::Protocol(error));
                 }
                 Ok(None) => break,
+                // The server never authenticated this connection, so it has executed nothing from it.
+                Err(ProtocolError::Extended(Malformed::HandshakeRefused)) => {
+                    self.redirect(now, link);
+                    self.end_session(now, link, Failure::HandshakeRefused);
+                }
                 Err(error) => self.end_session(now, link, Failure::Protocol(error)),
             }
             // If the message closed the connection, ignore the remaining input.

@@ -68,7 +68,7 @@ impl fmt::Display for CloseReason {
             Self::OtherCluster => {
                 "authentication failed: wrong secret, or the client's node list differs from the cluster file"
             }
-            Self::MalformedResponse => "malformed authentication response",
+            Self::MalformedResponse => "malformed authentication response, such as a proxy's PROXY header",
             Self::ResponseTooLong => "authentication response exceeds 192 bytes",
             Self::Tls(error) => return error.fmt(f),
             Self::UnexpectedTls(_) => "the peer speaks TLS, and the server has no certificate",

@@ -14,7 +14,7 @@ from ._frames import BASE, FORWARDED, JOBS, NO_SECRET, RESTRICTED, SHARING, STAN
 from ._names import Name
 from ._probe import Probe
 from ._results import WrongService
-from ._wire import ProtocolError, response, take_line
+from ._wire import HandshakeRefusedError, ProtocolError, response, take_line
 
 # How long an unreachable address is tried last, because each attempt can take 3 s (CC-4).
 UNREACHED = 30.0
@@ -44,6 +44,7 @@ class Kind(enum.Enum):
     HANDSHAKE = enum.auto()
     PROTOCOL = enum.auto()
     AUTH = enum.auto()
+    HANDSHAKE_REFUSED = enum.auto()  # AU-4
     WRONG_SERVICE = enum.auto()  # XN-6
     REDIRECTED = enum.auto()
     OVERDUE = enum.auto()
@@ -165,6 +166,8 @@ class Channel:
         while (line := take_line(self.input)) is not None:
             if self.is_forwarded and line in (b"Eauth_failed", b"Eno_leader"):
                 return line[1:].decode()
+            if self.is_forwarded and line in (b"Ebad_request", b"Eline_too_long"):
+                raise HandshakeRefusedError
             self._check_service(line, config)
             self.secret = config.secret.value
             if self.wants_forwarding and not self.is_forwarded and select(line, FORWARDED) == FORWARDED:

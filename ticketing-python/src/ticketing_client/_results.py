@@ -349,10 +349,10 @@ class TooManyCheckpoints(Rejected):
 
 
 class Protocol(AcquireError):
-    """No connection completed its handshake. Nothing was sent."""
+    """No connection completed its handshake. Nothing was executed."""
 
     def __init__(self, why: str) -> None:
-        super().__init__(f"no usable connection: {why}; nothing was sent")
+        super().__init__(f"no usable connection: {why}; nothing was executed")
 
 
 class Indeterminate(AcquireError):

@@ -33,6 +33,16 @@ class ProtocolError(Exception):
     """A protocol violation by the server. It closes the connection (FR-10)."""
 
 
+class HandshakeRefusedError(ProtocolError):
+    """The server refused the response to its challenge as malformed (AU-4), and executed nothing."""
+
+    def __init__(self) -> None:
+        super().__init__(
+            "the server refused the handshake as malformed; a proxy in between must not send a PROXY header, as "
+            "HAProxy's `send-proxy` does"
+        )
+
+
 class Reply(NamedTuple):
     """A frame from a server. `number` is the owner in a reply to an acquire, and the token in one to a release."""
 

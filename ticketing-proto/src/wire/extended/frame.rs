@@ -4,6 +4,7 @@ use core::marker::PhantomData;
 
 use super::negotiation::Features;
 use super::reason::Reason;
+use crate::wire::auth::HANDSHAKE_REFUSED;
 use crate::wire::prefixed::{HEAD_LEN, Splitter};
 use crate::wire::{FromClient, FromServer};
 
@@ -56,6 +57,10 @@ pub enum Malformed {
     /// A `V` or `J` reply has an invalid number, time, label or result.
     #[error("the checkpoint has an invalid number, time, label or result")]
     BadCheckpoint,
+    /// The server sent the base protocol's error for a malformed handshake response (`AU-4`), so it never saw the
+    /// selection of the extension.
+    #[error("{HANDSHAKE_REFUSED}")]
+    HandshakeRefused,
 }
 
 impl Malformed {
@@ -64,7 +69,7 @@ impl Malformed {
     pub const fn reason(self) -> Reason {
         match self {
             Self::UnknownOp { .. } => Reason::BadOp,
-            Self::TooLong { .. } => Reason::FrameTooLong,
+            Self::TooLong { .. } | Self::HandshakeRefused => Reason::FrameTooLong,
             _ => Reason::BadRequest,
         }
     }
@@ -186,10 +191,14 @@ impl Decoder<FromServer> {
         input: &mut &'input [u8],
     ) -> Result<Option<Frame<'a, FromServer>>, Malformed> {
         let selected = self.selected;
-        Ok(self
-            .splitter
-            .next(input, move |bytes| frame_len(bytes, b"ARKQTBFUSNCPIMEL", b"GDO", selected))?
-            .map(Frame::new))
+        let reply_len = move |bytes: &[u8]| {
+            frame_len(bytes, b"ARKQTBFUSNCPIMEL", b"GDO", selected).map_err(|error| match bytes {
+                // The starts of `Ebad_request` and `Eline_too_long`, whose letters exceed any frame's length.
+                [b'E', b'b', b'a', ..] | [b'E', b'l', b'i', ..] => Malformed::HandshakeRefused,
+                _ => error,
+            })
+        };
+        Ok(self.splitter.next(input, reply_len)?.map(Frame::new))
     }
 }
 

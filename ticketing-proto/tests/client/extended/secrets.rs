@@ -2,7 +2,7 @@
 
 use ticketing_proto::client::{CallError, Failure};
 use ticketing_proto::wire::auth::Secret;
-use ticketing_proto::wire::extended::Reason;
+use ticketing_proto::wire::extended::{Malformed, Reason};
 
 use super::*;
 use crate::client::rig::millis;
@@ -45,6 +45,36 @@ fn a_new_secret_is_tried_immediately_and_fails_no_request() {
     let copy = rig.only(fresh, 'A');
     rig.answer(fresh, acquired(&copy, 1));
     rig.ticket(id);
+}
+
+#[test]
+fn a_refused_handshake_is_named_and_keeps_the_failure_definite() {
+    for refusal in [&b"Ebad_request\n"[..], b"Eline_too_long\n"] {
+        for piece_len in [1, 2, refusal.len()] {
+            let (mut rig, connection) = Rig::standalone();
+            let (id, _) = rig.lock_on(connection, &options(9));
+            refusal
+                .chunks(piece_len)
+                .take(3_usize.div_ceil(piece_len))
+                .for_each(|piece| rig.data(connection, piece));
+            assert_eq!(rig.broker.last_failure(), Some(Failure::HandshakeRefused));
+            rig.pass(millis(9000));
+            assert_eq!(rig.error(id), AcquireError::Protocol(Malformed::HandshakeRefused.into()));
+        }
+    }
+}
+
+#[test]
+fn a_refused_handshake_proves_nothing_about_an_earlier_connection() {
+    let (mut rig, first) = Rig::standalone();
+    let second = rig.offer(rig.peers[1].id);
+    let (id, _) = rig.lock_on(first, &options(9));
+    rig.reset(first);
+    rig.pass(millis(100));
+    rig.only(second, 'A');
+    rig.data(second, b"Ebad_request\n");
+    rig.pass(millis(20_000));
+    assert_eq!(rig.error(id), AcquireError::Indeterminate);
 }
 
 #[test]
