@@ -3,7 +3,7 @@
 use std::env;
 
 use ticketing_program::{Escaped, EscapedKey};
-use ticketing_tokio::{Blocker, Key, KeyState};
+use ticketing_tokio::{Blocker, Holder, Key, KeyState};
 
 use super::request::Request;
 
@@ -33,10 +33,10 @@ pub(crate) fn summary(blocker: &Blocker, request: &Request) -> String {
         count => format!(", {count} more waiting"),
     };
     let Some(holder) = &blocker.holder else { return format!("{key}reserved for a key set{waiters}") };
-    let name = match (own_holder(blocker, request), holder.label.as_str()) {
-        (Some(own), _) => own.to_owned(),
-        (None, "") => "another client".to_owned(),
-        (None, label) => Escaped(label).to_string(),
+    let name = match holder.label.as_str() {
+        _ if is_inherited(holder) => "this job itself".to_owned(),
+        "" => "another client".to_owned(),
+        label => Escaped(label).to_string(),
     };
     let others = match blocker.holder_count {
         0 | 1 => String::new(),
@@ -45,21 +45,26 @@ pub(crate) fn summary(blocker: &Blocker, request: &Request) -> String {
     format!("{key}held by {name} for {} s{others}{waiters}", holder.age.as_secs())
 }
 
-/// Names the blocking holder if it is the caller, which would wait for itself.
-fn own_holder(blocker: &Blocker, request: &Request) -> Option<&'static str> {
-    let holder = blocker.holder.as_ref()?;
-    let is_inherited = env::var("TICKETING_FENCE").is_ok_and(|fence| fence == holder.token.to_string());
-    let has_own_label = request.default_label.as_deref() == Some(holder.label.as_str());
-    (is_inherited || has_own_label).then_some("this job itself")
+/// Returns whether an enclosing `run` is this holder, so that the caller would wait for itself.
+fn is_inherited(holder: &Holder) -> bool {
+    env::var("TICKETING_FENCE").is_ok_and(|fence| fence == holder.token.to_string())
 }
 
-/// Returns a sentence for a timeout if the caller is one of the key's holders. The server names only one of them.
-pub(crate) fn own_hold(blocker: &Blocker, request: &Request) -> Option<String> {
+/// Returns a sentence for a timeout if the caller may be one of the key's holders. The server names only one of them.
+pub(crate) fn own_hold(blocker: &Blocker, request: &Request) -> Option<&'static str> {
     let is_enclosed = env::var("TICKETING_KEY").is_ok_and(|key| key == blocker.key.as_str());
-    let who = match own_holder(blocker, request) {
-        Some(own) => format!("the holder is {own}"),
-        None if is_enclosed && blocker.holder_count > 1 => "one of the holders is this job itself".to_owned(),
-        None => return None,
-    };
-    Some(format!("; {who}, and locks are not reentrant"))
+    let has_own_label = |holder: &Holder| request.default_label.as_deref() == Some(holder.label.as_str());
+    if blocker.holder.as_ref().is_some_and(is_inherited) {
+        Some("; the holder is this job itself, and locks are not reentrant")
+    } else if is_enclosed && blocker.holder_count > 1 {
+        Some("; one of the holders is this job itself, and locks are not reentrant")
+    } else if blocker.holder.as_ref().is_some_and(has_own_label) {
+        // An equal label proves nothing, because containers can share a host name and a pid.
+        Some(
+            "; the holder has the caller's host name and pid, so it is either another container or an earlier step of \
+             this script, and locks are not reentrant",
+        )
+    } else {
+        None
+    }
 }

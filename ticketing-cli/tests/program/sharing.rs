@@ -165,7 +165,9 @@ fn waiting_for_ones_own_lock_is_reported() {
     let upgrade = server.run_to_end(&[&["--shared", "k", "--"], &inner[..]].concat());
     assert_exit(&upgrade, 75, "one of the holders is this job itself");
     acquire(&server, &["l"]);
-    assert_exit(&call(&server, "acquire", &["-nv", "l"]), 75, "the holder is this job itself");
+    let same_label = call(&server, "acquire", &["-nv", "l"]);
+    assert_exit(&same_label, 75, "either another container or an earlier step of this script");
+    assert!(!String::from_utf8_lossy(&same_label.stderr).contains("this job itself"), "{same_label:?}");
 }
 
 #[test]
