@@ -118,21 +118,23 @@ class Outages(ServerTest):
         net.advance(6)
         self.assertEqual(net.kinds, [Auth])
 
-    def test_refused_handshake_is_named_and_proves_only_its_own_connection_harmless(self) -> None:
+    def test_refused_handshake_is_named_and_definite(self) -> None:
         for refusal in (b"Ebad_request\n", b"Eline_too_long\n"):
-            for was_queued, kind in ((False, Protocol), (True, Indeterminate)):
-                net = Network()
-                if was_queued:
-                    net.reply(net.queue(wait=2), "I")
-                net.serve = lambda request, net=net, refusal=refusal: net.broker.handle_data(
-                    net.now, request.link, refusal
-                )
-                if not was_queued:
-                    net.acquire(wait=2)
-                net.advance(6)
-                self.assertEqual(net.kinds, [kind])
-                if not was_queued:
-                    self.assertIn("PROXY header", str(net.outcomes[0]))
+            net = Network()
+            net.broker.handle_end(net.now, net.links["a"], "this session has had a leader hint")
+            net.serve = lambda request, net=net, data=refusal: net.broker.handle_data(net.now, request.link, data)
+            net.acquire(wait=2)
+            net.advance(6)
+            self.assertEqual(net.kinds, [Protocol])
+            self.assertIn("PROXY header", str(net.outcomes[0]))
+
+    def test_refusal_proves_nothing_after_a_reply_or_about_another_connection(self) -> None:
+        net = Network()
+        request = net.queue(wait=2)
+        net.serve = lambda request: net.broker.handle_data(net.now, request.link, b"Ebad_request\n")
+        net.serve(request)
+        net.advance(6)
+        self.assertEqual(net.kinds, [Indeterminate])
 
     def test_unknown_outcome_names_a_refused_secret(self) -> None:
         net = Network()

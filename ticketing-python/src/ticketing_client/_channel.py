@@ -157,6 +157,7 @@ class Channel:
         self.features = BASE  # the mask selected in the handshake
         self.is_extended = False
         self.is_forwarded = False
+        self.has_frame = False  # an extended reply has shown that the handshake was accepted
         self.step_started_at = 0.0  # of the handshake
         self.is_follower = False  # it redirected a request, or another node was named as the leader
         self.stamp = 0

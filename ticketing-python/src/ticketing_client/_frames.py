@@ -8,7 +8,7 @@ import re
 import struct
 
 from ._state import Blocker, Checkpoint, Holder, KeyState
-from ._wire import HandshakeRefusedError, ProtocolError, is_address, is_key
+from ._wire import ProtocolError, is_address, is_key
 
 MAX_BODY = 2304
 MAX_ATTEMPT = 65535
@@ -152,8 +152,6 @@ def take_frame(buffer: bytearray, features: int) -> Frame | None:
     expected = _LENGTHS[op]
     start = 3 if op == "L" else 11
     if not start <= end <= 3 + MAX_BODY or expected not in (None, end - 3):
-        if buffer.startswith((b"Eba", b"Eli")):  # the base protocol's `Ebad_request` or `Eline_too_long`
-            raise HandshakeRefusedError
         raise ProtocolError(f"invalid length {end - 3} in {op!r} reply")
     if len(buffer) < end:
         return None

@@ -119,6 +119,8 @@ impl<D> fmt::Debug for Frame<'_, D> {
 pub struct Decoder<D> {
     splitter: Splitter<Malformed>,
     selected: Features,
+    /// Whether a reply has been decoded, which shows that the server has accepted the handshake.
+    has_reply: bool,
     direction: PhantomData<fn() -> D>,
 }
 
@@ -132,7 +134,7 @@ impl<D> Decoder<D> {
     /// Creates an empty decoder that accepts the ops of the selected features.
     #[must_use]
     pub const fn with_features(selected: Features) -> Self {
-        Self { splitter: Splitter::new(), selected, direction: PhantomData }
+        Self { splitter: Splitter::new(), selected, has_reply: false, direction: PhantomData }
     }
 
     /// Returns whether the connection selected [`Features::SHARING`].
@@ -191,14 +193,18 @@ impl Decoder<FromServer> {
         input: &mut &'input [u8],
     ) -> Result<Option<Frame<'a, FromServer>>, Malformed> {
         let selected = self.selected;
+        let is_first = !self.has_reply;
         let reply_len = move |bytes: &[u8]| {
             frame_len(bytes, b"ARKQTBFUSNCPIMEL", b"GDO", selected).map_err(|error| match bytes {
                 // The starts of `Ebad_request` and `Eline_too_long`, whose letters exceed any frame's length.
-                [b'E', b'b', b'a', ..] | [b'E', b'l', b'i', ..] => Malformed::HandshakeRefused,
+                // After a reply, they are only a damaged stream, whose requests may have been executed (`FR-10`).
+                [b'E', b'b', b'a', ..] | [b'E', b'l', b'i', ..] if is_first => Malformed::HandshakeRefused,
                 _ => error,
             })
         };
-        Ok(self.splitter.next(input, reply_len)?.map(Frame::new))
+        let frame = self.splitter.next(input, reply_len)?;
+        self.has_reply |= frame.is_some();
+        Ok(frame.map(Frame::new))
     }
 }
 

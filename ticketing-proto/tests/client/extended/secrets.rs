@@ -78,6 +78,17 @@ fn a_refused_handshake_proves_nothing_about_an_earlier_connection() {
 }
 
 #[test]
+fn the_same_bytes_after_a_reply_leave_the_outcome_unknown() {
+    let (mut rig, connection) = Rig::standalone();
+    let (id, copy) = rig.lock_on(connection, &options(9));
+    rig.answer(connection, queued(&copy, 1));
+    rig.data(connection, b"Ebad_request\n");
+    assert_ne!(rig.broker.last_failure(), Some(Failure::HandshakeRefused));
+    rig.pass(millis(20_000));
+    assert_eq!(rig.error(id), AcquireError::Indeterminate);
+}
+
+#[test]
 fn an_unchanged_or_unreadable_secret_fails_the_request() {
     for secret in [Some(""), None] {
         let (mut rig, id) = refused();
