@@ -132,13 +132,20 @@ impl Connection {
         let mut deadline = StepTimeout::new(timeout);
         let mut line = LineDecoder::new();
         let (response, features) = loop {
-            let mut buffer = [0; READ_BUFFER_LEN];
-            let len = self.read(&mut buffer, &mut deadline).map_err(|why| match self.stream {
-                Transport::Plain(_) if why == NO_RESPONSE => format!("{why}; the server may require --tls"),
-                Transport::Plain(_) if why == CLOSED => REFUSED.to_owned(),
-                _ => why,
-            })?;
-            let mut input = buffer.get(..len).unwrap_or_default();
+            // A follower's refusal can have arrived together with its challenge.
+            let mut received = std::mem::take(&mut self.pending);
+            if received.is_empty() {
+                received.resize(READ_BUFFER_LEN, 0);
+                let len = self.read(&mut received, &mut deadline).map_err(|why| match self.stream {
+                    Transport::Plain(_) if why == NO_RESPONSE => {
+                        format!("{why}; the server may require --tls")
+                    }
+                    Transport::Plain(_) if why == CLOSED => REFUSED.to_owned(),
+                    _ => why,
+                })?;
+                received.truncate(len);
+            }
+            let mut input = received.as_slice();
             let challenge = line.next(&mut input).map_err(|_| auth::BadChallenge::TooLong.to_string())?;
             if let Some(challenge) = challenge {
                 match challenge {

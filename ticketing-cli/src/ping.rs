@@ -11,6 +11,7 @@ use ticketing_program::{Escaped, output};
 use ticketing_proto::client::WrongService;
 use ticketing_proto::key::Key;
 use ticketing_proto::tls::ClientTls;
+use ticketing_proto::wire::auth::HANDSHAKE_REFUSED;
 use ticketing_proto::wire::auth::Secret;
 use ticketing_proto::wire::extended::Features;
 
@@ -120,6 +121,7 @@ fn ping_one(
         let wanted = if forward { Features::FORWARDED } else { Features::EXTENDED };
         wire.negotiate(secret, wanted, timeout).map_err(|why| match why.as_str() {
             WRONG_SECRET => Response::WrongSecret.explain(secret, key),
+            HANDSHAKE_REFUSED => Response::HandshakeRefused.explain(secret, key),
             NOT_FORWARDED => Failed(Step::Acquire, why),
             _ if why.starts_with(NO_RESPONSE) || why == CLOSED || why == REFUSED => {
                 let mistake = wrong_port::explain(&[address.to_owned()], tls);

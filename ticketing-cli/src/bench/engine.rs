@@ -5,6 +5,7 @@
 
 use std::collections::VecDeque;
 use std::io::ErrorKind;
+use std::mem;
 use std::os::fd::AsFd as _;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -246,23 +247,20 @@ impl Engine {
 
     fn read(&mut self, number: u32) -> Result<(), Stop> {
         let Some(link) = &mut self.links[number as usize] else { return Ok(()) };
-        let connection = &mut link.connection;
+        // Bytes that arrived together with the challenge can explain why the connection is about to close.
+        let early = mem::take(&mut link.connection.pending);
+        if !early.is_empty() {
+            decode(&mut self.load, number, link, &early)?;
+        }
         loop {
-            let len = match connection.stream.receive(&mut self.buffer) {
+            let len = match link.connection.stream.receive(&mut self.buffer) {
                 Ok(0) => return Err(Stop::Lost("the server closed the connection".to_owned())),
                 Ok(len) => len,
                 Err(error) if error.kind() == ErrorKind::WouldBlock => return Ok(()),
                 Err(error) if error.kind() == ErrorKind::Interrupted => continue,
                 Err(error) => return Err(Stop::Lost(error.to_string())),
             };
-            // Read the clock after the socket, so that every reply was sent before `now`.
-            let now = now();
-            let received = &self.buffer[..len];
-            match self.load.wire() {
-                Wire::Text | Wire::T2 => read_base(&mut self.load, number, connection, received, now)?,
-                Wire::Extended => read_extended(&mut self.load, number, &mut link.extended, received, now)?,
-                Wire::V3 => read_v3(&mut self.load, number, &mut connection.pending, received, now)?,
-            }
+            decode(&mut self.load, number, link, &self.buffer[..len])?;
             if len < self.buffer.len() {
                 return Ok(());
             }
@@ -314,21 +312,28 @@ impl Engine {
     }
 }
 
+/// Decodes the replies in bytes that were just read from `link`, and passes them to `load`.
+fn decode(load: &mut Load, number: u32, link: &mut Link, received: &[u8]) -> Result<(), Stop> {
+    // Read the clock after the socket, so that every reply was sent before `now`.
+    let now = now();
+    match load.wire() {
+        Wire::Text | Wire::T2 => read_base(load, number, &mut link.connection, received, now),
+        Wire::Extended => read_extended(load, number, &mut link.extended, received, now),
+        Wire::V3 => read_v3(load, number, &mut link.connection.pending, received, now),
+    }
+}
+
 /// Decodes base protocol or T2 replies and passes them to `load`.
 fn read_base(
     load: &mut Load,
     number: u32,
-    Connection { decoder, pending, .. }: &mut Connection,
-    received: &[u8],
+    Connection { decoder, .. }: &mut Connection,
+    mut input: &[u8],
     now: Instant,
 ) -> Result<(), Stop> {
-    // Bytes that arrived together with the challenge.
-    let early = std::mem::take(pending);
-    for mut input in [&early[..], received] {
-        while let Some(frame) = decoder.next(&mut input).map_err(|error| Stop::Protocol(error.to_string()))? {
-            let reply = Reply::parse(frame).map_err(|error| Stop::Protocol(error.to_string()))?;
-            load.reply(number, reply, now)?;
-        }
+    while let Some(frame) = decoder.next(&mut input).map_err(|error| Stop::Protocol(error.to_string()))? {
+        let reply = Reply::parse(frame).map_err(|error| Stop::Protocol(error.to_string()))?;
+        load.reply(number, reply, now)?;
     }
     Ok(())
 }

@@ -118,8 +118,12 @@ fn parse_base(decoder: &mut base::Decoder<FromServer>, input: &mut &[u8], releas
 }
 
 fn parse_extended(decoder: &mut extended::Decoder<FromServer>, input: &mut &[u8]) -> Parsed {
-    use extended::{Reason, Reply};
-    let Some(frame) = decoder.next(input)? else { return Ok(None) };
+    use extended::{Malformed, Reason, Reply};
+    let frame = match decoder.next(input) {
+        Err(Malformed::HandshakeRefused) => return Ok(Some(Response::HandshakeRefused)),
+        frame => frame?,
+    };
+    let Some(frame) = frame else { return Ok(None) };
     Ok(Some(match Reply::parse(frame)? {
         Reply::LeaderChanged { .. } | Reply::Queued { .. } => return Ok(None),
         Reply::Acquired { token, .. } => Response::Granted(token.value()),

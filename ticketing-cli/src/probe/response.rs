@@ -1,7 +1,7 @@
 //! A server's replies to `ping`, in any protocol.
 
 use ticketing_proto::key::Key;
-use ticketing_proto::wire::auth::Secret;
+use ticketing_proto::wire::auth::{HANDSHAKE_REFUSED, Secret};
 
 use crate::connection::{Failed, Step};
 use crate::exit::{NO_SECRET, WRONG_SECRET, secret_advice};
@@ -19,6 +19,7 @@ pub(crate) enum Response {
     Refused,
     NotHeld,
     WrongSecret,
+    HandshakeRefused,
     Forbidden,
     StorageFailed,
     NotActive,
@@ -39,6 +40,7 @@ impl Response {
             Self::WrongSecret => {
                 return Failed(Step::Authenticate, format!("{WRONG_SECRET}{}", secret_advice(secret)));
             }
+            Self::HandshakeRefused => return Failed(Step::Connect, HANDSHAKE_REFUSED.to_owned()),
             Self::Forbidden => {
                 let why = format!(
                     "the secret is valid, but is read-only or does not cover the key {}; pass one of its prefixes as \

@@ -2,7 +2,7 @@
 
 use std::fs::File;
 use std::io::{self, Write as _};
-use std::net::{TcpListener, TcpStream};
+use std::net::{Shutdown, TcpListener, TcpStream};
 use std::thread;
 
 use ticketing_testkit::port::Port;
@@ -60,6 +60,7 @@ fn a_proxy_header_is_named_and_nothing_is_held() {
             // The client's bytes would never be read as frames, so they are dropped here.
             thread::spawn(move || {
                 io::copy(&mut upstream, &mut client)?;
+                client.shutdown(Shutdown::Write)?;
                 io::copy(&mut client, &mut io::sink())
             });
         }
@@ -71,6 +72,8 @@ fn a_proxy_header_is_named_and_nothing_is_held() {
     assert_exit(&run, 69, "the server refused the handshake");
     assert!(!stderr(&run).contains("may stay held"), "{run:?}");
     assert_exit(&call("ping", &[]), 69, "PROXY header");
+    let bench = call("bench", &["--duration", "1"]);
+    assert!(!bench.status.success() && format!("{bench:?}").contains("PROXY header"), "{bench:?}");
 }
 
 #[test]
