@@ -26,5 +26,5 @@ pub use ticketing_host::tls::{
     client_with_system_authorities, system_time,
 };
 pub use ticketing_proto::tls::{
-    ClientTls, PemFault, PemInput, Roots, ServerTls, TlsConfigError, TlsError, rustls,
+    CertificateCause, ClientTls, PemFault, PemInput, Roots, ServerTls, TlsConfigError, TlsError, rustls,
 };

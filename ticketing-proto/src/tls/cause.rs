@@ -42,7 +42,7 @@ macro_rules! causes {
 }
 
 causes! {
-    rustls: ApplicationVerificationFailure, BadEncoding, InvalidOcspResponse, Revoked, UnhandledCriticalExtension,
+    rustls: ApplicationVerificationFailure, BadEncoding, Expired, InvalidOcspResponse, Revoked, UnhandledCriticalExtension,
         UnknownRevocationStatus;
     webpki: CaUsedAsEndEntity, CertDistrusted, EmptyEkuExtension, EndEntityUsedAsCa, ExtensionValueInvalid,
         InvalidNetworkMaskConstraint, InvalidSerialNumber, MalformedDnsIdentifier, MalformedExtensions,
@@ -53,6 +53,9 @@ causes! {
 
 impl fmt::Display for CertificateCause {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "rustls reports {self:?}")
+        match self {
+            Self::Other => f.write_str("the verifier gives no known cause"),
+            _ => write!(f, "rustls reports {self:?}"),
+        }
     }
 }
