@@ -66,8 +66,18 @@ impl MembersError {
     #[must_use]
     pub fn nothing_to_replace(old: u64, new: u64) -> Self {
         Self::Refused(format!(
-            "nothing was changed: node {new} is a voter, and node {old} is not a member; if you are repeating a \
-             replacement, it has finished; otherwise check the ids in `ticketing cluster status`: the order is OLD NEW"
+            "nothing to replace: node {new} is a voter, and node {old} is not a member; if you are repeating the \
+             replacement of node {old} by node {new}, it has finished; otherwise check the ids in \
+             `ticketing cluster status`: the order is OLD NEW"
+        ))
+    }
+
+    /// Returns the refusal of a replacement in which `old` is not a voter.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn not_a_voter(old: u64, new: u64) -> Self {
+        Self::Refused(format!(
+            "node {old} is not a voter, so node {new} cannot replace it; the order is OLD NEW"
         ))
     }
 }

@@ -93,7 +93,11 @@ impl Session {
         if self.member(old).is_err() && self.member(new).is_ok_and(|member| member.is_voter) {
             return Err(Failure::new(NOT_ACQUIRED, MembersError::nothing_to_replace(old, new)));
         }
-        let there = &self.member(old)?.peer;
+        let Member { peer: there, is_voter, .. } = self.member(old)?;
+        // With swapped ids, the leader would refuse only after this command had waited for the lost node.
+        if !is_voter {
+            return Err(Failure::new(NOT_ACQUIRED, MembersError::not_a_voter(old, new)));
+        }
         let peer = peer.as_ref().unwrap_or(there);
         self.confirm(&format!(
             "Node {old} at {there} will be permanently replaced by node {new} at {peer}."

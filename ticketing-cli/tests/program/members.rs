@@ -138,9 +138,11 @@ fn members_can_be_added_promoted_replaced_and_removed() {
     let swapped = cluster.operate(4, &["replace", "5", "2", "--yes"]);
     assert_exit(&swapped, 75, "node 2 is a voter, and node 5 is not a member");
     assert_exit(&swapped, 75, "the order is OLD NEW");
+    cluster.change(4, &["add", "5", &cluster.peer(5)]);
+    assert_exit(&cluster.operate(4, &["replace", "5", "2"]), 75, "node 5 is not a voter");
     cluster.change(4, &["replace", "2", "5", &cluster.peer(5)]);
     let repeated = cluster.operate(4, &["replace", "2", "5", "--yes"]);
-    assert_exit(&repeated, 75, "if you are repeating a replacement, it has finished");
+    assert_exit(&repeated, 75, "if you are repeating the replacement of node 2 by node 5, it has finished");
     for mistake in [&["remove", "2", "--yes"][..], &["replace", "2", "9", "--yes"]] {
         assert_exit(&cluster.operate(4, mistake), 75, "node 2 is not a member");
     }

@@ -105,14 +105,12 @@ impl NodeContext {
         if self.member(old).is_none() && self.voters().any(|id| id == new) {
             return Err(MembersError::nothing_to_replace(old, new));
         }
-        let refused = |why: String| Err(MembersError::Refused(why));
         if !self.voters().any(|id| id == old) {
-            return refused(format!(
-                "node {old} is not a voter, so node {new} cannot replace it; the order is OLD NEW"
-            ));
+            return Err(MembersError::not_a_voter(old, new));
         }
         if self.voters().any(|id| id == new) {
-            return refused(format!("node {new} is already a voter; only a learner can replace node {old}"));
+            let why = format!("node {new} is already a voter; only a learner can replace node {old}");
+            return Err(MembersError::Refused(why));
         }
         self.change_voters(self.voters().filter(|&id| id != old).chain([new]).collect(), Some(new)).await
     }
