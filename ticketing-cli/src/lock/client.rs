@@ -422,8 +422,10 @@ impl Client {
         {
             return mistake;
         }
+        let refusal = self.inner.last_failure().filter(|failure| failure.is_persistent());
         match why {
             Some(why) => format!("no server could be reached: {why}"),
+            None if let Some(refusal) = refusal => format!("no usable connection: {refusal}"),
             None if self.tls.is_none() => {
                 "no server responded; check the network, DNS, and whether the server requires --tls or has \
                  reached --max-connections"

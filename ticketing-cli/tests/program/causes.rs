@@ -72,6 +72,7 @@ fn a_proxy_header_is_named_and_nothing_is_held() {
     assert_exit(&run, 69, "the server refused the handshake");
     assert!(!stderr(&run).contains("may stay held"), "{run:?}");
     assert_exit(&call("ping", &[]), 69, "PROXY header");
+    assert_exit(&call("who", &["k"]), 69, "PROXY header");
     let bench = call("bench", &["--duration", "1"]);
     assert!(!bench.status.success() && format!("{bench:?}").contains("PROXY header"), "{bench:?}");
 }

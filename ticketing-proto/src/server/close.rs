@@ -2,6 +2,7 @@
 
 use core::fmt;
 
+use crate::address::PROXY_HINT;
 use crate::tls::TlsError;
 use crate::wire::{DecodeError, Reason, extended, v3};
 
@@ -68,8 +69,9 @@ impl fmt::Display for CloseReason {
             Self::OtherCluster => {
                 "authentication failed: wrong secret, or the client's node list differs from the cluster file"
             }
-            Self::MalformedResponse => "malformed authentication response, such as a proxy's PROXY header",
+            Self::MalformedResponse => return write!(f, "malformed authentication response{PROXY_HINT}"),
             Self::ResponseTooLong => "authentication response exceeds 192 bytes",
+            Self::Tls(error @ TlsError::NotTls) => return write!(f, "{error}{PROXY_HINT}"),
             Self::Tls(error) => return error.fmt(f),
             Self::UnexpectedTls(_) => "the peer speaks TLS, and the server has no certificate",
             Self::HandshakeTimedOut => "not authenticated within 10 s",

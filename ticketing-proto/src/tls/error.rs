@@ -2,10 +2,14 @@ use alloc::boxed::Box;
 use core::fmt;
 
 use super::cause::CertificateCause;
+use crate::address::PROXY_HINT;
 
 /// Describes the CAs whose signatures the [provider](super) can verify, for error messages.
 #[doc(hidden)]
 pub const SUPPORTED_AUTHORITY: &str = "a CA whose key is P-256, P-384, Ed25519, or RSA of 2048 to 8192 bits";
+
+/// The alert with which a server answers bytes that are not TLS.
+const DECODE_ERROR: u8 = 50;
 
 /// A TLS connection error. If it occurs before authentication, the client has sent no request.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, thiserror::Error)]
@@ -64,7 +68,7 @@ pub enum TlsError {
     #[error("no TLS version, cipher suite or key type in common with the peer")]
     Incompatible,
     /// The peer sent a fatal alert.
-    #[error("the peer sent TLS alert {alert} ({})", alert_name(*alert))]
+    #[error("the peer sent TLS alert {alert} ({}){}", alert_name(*alert), if *alert == DECODE_ERROR { PROXY_HINT } else { "" })]
     Refused {
         /// The alert code.
         alert: u8,
@@ -123,7 +127,7 @@ const fn alert_name(alert: u8) -> &'static str {
         47 => "illegal parameter",
         48 => "unknown CA",
         49 => "access denied",
-        50 => "decode error",
+        DECODE_ERROR => "decode error",
         51 => "decrypt error",
         70 => "protocol version",
         71 => "insufficient security",

@@ -21,6 +21,7 @@ fn plaintext_on_a_tls_port_gets_an_immediate_alert() {
         server.handle_data(START, id, text);
         let alert = polled(&mut server, id);
         assert_eq!(alert[0], 21, "a TLS alert");
+        assert!(TlsError::Refused { alert: alert[6] }.to_string().contains("PROXY header"));
         assert!(!alert.contains(&b' '), "no plaintext error");
         server.handle_transmitted(START, id, alert.len());
         server.handle_eof(START, id);

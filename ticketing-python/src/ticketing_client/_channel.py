@@ -14,7 +14,7 @@ from ._frames import BASE, FORWARDED, JOBS, NO_SECRET, RESTRICTED, SHARING, STAN
 from ._names import Name
 from ._probe import Probe
 from ._results import WrongService
-from ._wire import HandshakeRefusedError, ProtocolError, response, take_line
+from ._wire import PROXY_HINT, HandshakeRefusedError, ProtocolError, response, take_line
 
 # How long an unreachable address is tried last, because each attempt can take 3 s (CC-4).
 UNREACHED = 30.0
@@ -101,7 +101,8 @@ class _Tls:
         except ssl.SSLCertVerificationError as error:
             raise ProtocolError(f"certificate verification failed: {error.verify_message}") from None
         except ssl.SSLError as error:
-            raise ProtocolError(f"TLS failed: {error.reason or error}") from None
+            hint = PROXY_HINT if error.reason == "TLSV1_ALERT_DECODE_ERROR" else ""
+            raise ProtocolError(f"TLS failed: {error.reason or error}{hint}") from None
         return bytes(plain), True
 
     def write(self, data: bytes) -> None:

@@ -11,6 +11,7 @@ from typing import NamedTuple
 
 MAX_FRAME = 192  # FR-5
 MAX_KEY = 128  # FI-4
+PROXY_HINT = "; a proxy in between may be sending a PROXY header"
 _HEADERS = {b"A": 16, b"T": 8, b"B": 8, b"R": 8, b"N": 8, b"M": 0, b"L": 0, b"E": 0}
 _REASONS = frozenset(
     (
