@@ -1,4 +1,4 @@
-//! Records the commit and the enabled features for `--version`, and selects the implementation of `system`.
+//! Records the commit for `--version`, and selects the implementation of `system`.
 
 use std::env;
 use std::fs;
@@ -16,23 +16,14 @@ fn main() {
     let commit = if Path::new(PACKAGED).exists() { packaged() } else { checked_out() };
     let commit: String = commit.unwrap_or_default().chars().take(DIGITS).collect();
     let commit = if commit.is_empty() { "unknown" } else { commit.as_str() };
-    // `cargo run` also passes these to the server, which warns about unknown variables that start with `TICKETING_`.
+    // `cargo run` also passes this to the server, which warns about unknown variables that start with `TICKETING_`.
     println!("cargo::rustc-env=BUILD_COMMIT={commit}");
-    println!("cargo::rustc-env=BUILD_FEATURES={}", features());
     println!("cargo::rerun-if-env-changed=TICKETING_PORTABLE");
     println!("cargo::rustc-check-cfg=cfg(portable)");
     let is_linux = env::var("CARGO_CFG_TARGET_OS").is_ok_and(|system| system == "linux");
     if !is_linux || env::var("TICKETING_PORTABLE").is_ok_and(|value| value == "1") {
         println!("cargo::rustc-cfg=portable");
     }
-}
-
-/// Returns the enabled features other than `default`.
-fn features() -> String {
-    let names = env::vars().filter_map(|(name, _)| Some(name.strip_prefix("CARGO_FEATURE_")?.to_lowercase()));
-    let mut names: Vec<String> = names.filter(|name| name != "default").collect();
-    names.sort_unstable();
-    if names.is_empty() { "none".to_owned() } else { names.join(", ") }
 }
 
 /// Returns the `sha1` field of [`PACKAGED`].

@@ -69,13 +69,7 @@ All subcommands exit with 64 for invalid arguments, environment or configuration
 and with 70 for an internal error. See `ticketing COMMAND --help` for other codes.";
 
 /// The output of `--version`.
-const LONG_VERSION: &str = concat!(
-    env!("CARGO_PKG_VERSION"),
-    "\ncommit: ",
-    env!("BUILD_COMMIT"),
-    "\nfeatures: ",
-    env!("BUILD_FEATURES")
-);
+const LONG_VERSION: &str = concat!(env!("CARGO_PKG_VERSION"), "\ncommit: ", env!("BUILD_COMMIT"));
 
 #[cfg(test)]
 mod tests {

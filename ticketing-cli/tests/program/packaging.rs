@@ -62,9 +62,9 @@ fn each_subcommand_has_a_manual_page_with_its_exit_codes() {
 }
 
 #[test]
-fn the_version_shows_the_commit_and_features() {
+fn the_version_shows_the_commit() {
     let text = stdout(&ticketing("--version").output().expect("it starts"));
     let lines: Vec<_> = text.lines().collect();
     assert_eq!(lines[0], format!("ticketing {}", env!("CARGO_PKG_VERSION")));
-    assert!(lines[1].starts_with("commit: ") && lines[2] == "features: tls" && lines.len() == 3, "{text}");
+    assert!(lines[1].starts_with("commit: ") && lines.len() == 2, "{text}");
 }
