@@ -31,6 +31,10 @@ function write_module() {
         print "Skipped " path ", which uses only rustls." >"/dev/stderr"
         return
     }
+    if (FILENAME == "docs/embedding.md" && code ~ /^loop [{]\n/) {
+        print "Skipped " path ", an excerpt of a program that --embedding checks." >"/dev/stderr"
+        return
+    }
     # The conformance suite's README leaves these to the reader.
     if (code ~ /MyServer/) {
         print "use std::net::{SocketAddr, TcpStream}; struct MyServer { address: SocketAddr }" >path
