@@ -39,6 +39,7 @@ fn check(is_node: bool, backup: &str, backups: usize, later_runs: usize, restore
         }
         let mut serve = ticketing("serve");
         serve.args(["--listen", "127.0.0.1:0", "--state-dir", &cluster.evidence.text("1")]);
+        serve.stderr(Stdio::null());
         serve
     };
     let shell = |script: &str| {
