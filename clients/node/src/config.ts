@@ -31,8 +31,8 @@ export interface Config {
   /**
    * Receives a warning while requests fail, a leader loses terms or a proxy refuses batches, each at most once a
    * minute. It receives one if a certificate in `caFile` is damaged, and in a process's first client if no worker
-   * thread can renew during synchronous work. Jobs report a superseded number, a result that may not be recorded, and
-   * an exit during their work. Default: `process.emitWarning`.
+   * thread can renew during synchronous work. `close` reports work that outlasts it. Jobs report a superseded number,
+   * a result that may not be recorded, and an exit during their work. Default: `process.emitWarning`.
    */
   onWarning?: (message: string) => void;
 }

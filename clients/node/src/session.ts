@@ -52,6 +52,8 @@ export class Session {
   /** In seconds. */
   readonly poll: number;
   readonly closed = new Trigger();
+  /** The keys of each piece of work that is running, and that no close has warned of. */
+  readonly working = new List<readonly string[]>();
   /** Acquires and scoped calls. */
   readonly #tasks = new List<Promise<unknown>>();
   /** Cancels and releases, which can outlive their callers. */
@@ -104,6 +106,18 @@ export class Session {
     while (this.#settling.last) await this.#settling.last.value.outcome;
     this.transport.close();
     this.standby.close();
+    this.#warnOfRunningWork();
+  }
+
+  #warnOfRunningWork(): void {
+    const keys = new Set(this.working.values().flat());
+    if (keys.size === 0) return;
+    while (this.working.first) this.working.first.remove();
+    const names = Array.from(keys, (key) => JSON.stringify(key)).join(", ");
+    this.transport.warnings.log(
+      `the client has closed, but work is still running under ${names}; ` +
+        "its lock is released only when it returns, so make it stop when its signal aborts",
+    );
   }
 
   #countSettling(keys: readonly string[], change: number): void {

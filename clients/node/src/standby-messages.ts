@@ -7,8 +7,8 @@ export const ROUTE_INTERVAL_MS = 10_000;
 export type ToStandby =
   | { type: "page"; page: SharedArrayBuffer }
   | { type: "trust"; certificates: string[] }
-  | { type: "route"; time: number; number: number; route: Route; shortestLease: number }
-  | { type: "linger" }
+  | { type: "route"; time: number; number: number; route: Route; shortestLease: number; isClosed: boolean }
+  | { type: "leave"; number: number }
   | { type: "pong"; time: number };
 
 /** From the standby to the main thread. `number` is that of a route. */

@@ -1,5 +1,5 @@
 // The standby's worker thread. It renews a ticket only if the renewal is overdue and the main thread does not respond,
-// so an outage or a slow server causes no second stream of requests.
+// so an outage or a slow server causes no second stream of requests. It also renews the holds of closed clients.
 
 import { performance } from "node:perf_hooks";
 import { type MessagePort, parentPort } from "node:worker_threads";
@@ -27,6 +27,8 @@ const LINGER_MS = 1000;
 /** What the standby knows of a client. */
 interface Client {
   readonly route: Route;
+  /** The main thread no longer renews the client's holds. */
+  readonly isClosed: boolean;
   usedAt: number;
   /** It is created for the first renewal. */
   transport?: Transport;
@@ -62,8 +64,13 @@ function onMessage(message: ToStandby): void {
   if (message.type === "page") seats.push(...seatsOf(message.page));
   else if (message.type === "trust") setDefaultCas(message.certificates);
   else if (message.type === "pong") isPingPending = false;
-  else if (message.type === "linger") linger();
-  else onRoute(message.number, message.route, message.shortestLease);
+  else if (message.type === "leave") onLeave(message.number);
+  else onRoute(message);
+}
+
+function onLeave(number: number): void {
+  forget(number);
+  linger();
 }
 
 /** On the main thread, a test runner could fake this timer, cancel it or report it as a leak. */
@@ -72,9 +79,9 @@ function linger(): void {
   lingering = setTimeout(() => post({ type: "lingered" }), LINGER_MS);
 }
 
-function onRoute(number: number, route: Route, shortestLease: number): void {
+function onRoute({ number, route, shortestLease, isClosed }: ToStandby & { type: "route" }): void {
   clients.get(number)?.transport?.close();
-  clients.set(number, { route, usedAt: performance.now() });
+  clients.set(number, { route, isClosed, usedAt: performance.now() });
   const shareMs = (shortestLease * 1000) / SCANS_PER_LEASE;
   const intervalMs = Math.min(Math.max(shareMs, MIN_SCAN_INTERVAL_MS), MAX_SCAN_INTERVAL_MS);
   if (intervalMs < scanIntervalMs) scanEvery(intervalMs);
@@ -99,15 +106,14 @@ function scan(): void {
     const client = clients.get(seat.route);
     if (!client) continue;
     client.usedAt = localTime;
-    if (!isOverdue(seat, validityOf(state), time) || renewals.has(seat)) continue;
-    if (isBlocked) void renew(seat, state, client);
-    else ping();
+    const validity = validityOf(state);
+    if (time < renewalDueAt(validity, seat.lease)) continue;
+    // A ping also makes the main thread free the seats of a closed client that have expired.
+    ping();
+    const isRenewable = time < validity && validity < seat.renewUntil && !renewals.has(seat);
+    if (isRenewable && (isBlocked || client.isClosed)) void renew(seat, state, client);
   }
   forgetIdleClients(localTime);
-}
-
-function isOverdue(seat: Seat, validity: number, time: number): boolean {
-  return time >= renewalDueAt(validity, seat.lease) && time < validity && validity < seat.renewUntil;
 }
 
 async function renew(seat: Seat, state: bigint, client: Client): Promise<void> {
@@ -129,13 +135,16 @@ async function renew(seat: Seat, state: bigint, client: Client): Promise<void> {
 
 /** A client need not be closed, so only time shows that it is gone. Without clients, the thread sleeps. */
 function forgetIdleClients(localTime: number): void {
-  for (const [number, { usedAt, transport }] of clients) {
-    if (localTime - usedAt < FORGET_AFTER_MS) continue;
-    transport?.close();
-    clients.delete(number);
-    post({ type: "forgotten", number });
+  for (const [number, { usedAt }] of clients) {
+    if (localTime - usedAt >= FORGET_AFTER_MS) forget(number);
   }
   if (clients.size === 0) scanEvery(Infinity);
+}
+
+function forget(number: number): void {
+  clients.get(number)?.transport?.close();
+  clients.delete(number);
+  post({ type: "forgotten", number });
 }
 
 port.on("message", onMessage);

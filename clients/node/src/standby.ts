@@ -1,8 +1,9 @@
-// The main thread's side of the standby: a worker thread that renews tickets while the event loop is blocked.
+// The main thread's side of the standby: a worker thread that renews tickets while the event loop is blocked, and
+// the holds of work that outlasts its client.
 
 import { Worker } from "node:worker_threads";
 import { IS_BUN } from "./runtime.js";
-import { createPage, type Hold, type Seat, seatsOf } from "./seat.js";
+import { createPage, type Hold, NOT_HELD, type Seat, seatsOf, validityOf } from "./seat.js";
 import { type FromStandby, ROUTE_INTERVAL_MS, type ToStandby } from "./standby-messages.js";
 import { PROGRAM } from "./standby-program.js";
 import { now } from "./time.js";
@@ -23,8 +24,8 @@ class Thread {
     const fail = (error: unknown) => {
       this.#worker = undefined;
       warnings.log(
-        "synchronous work can cost a lock, because no worker thread renews while the event loop is blocked; " +
-          `allow worker threads, or keep such work shorter than half the lease: ${String(error)}`,
+        "synchronous work can cost a lock, as can work that continues after close, because no worker thread " +
+          `renews for it; allow worker threads, or keep such work shorter than half the lease: ${String(error)}`,
       );
     };
     try {
@@ -82,21 +83,30 @@ class Thread {
   }
 
   #onMessage(message: FromStandby): void {
-    if (message.type === "ping") this.post({ type: "pong", time: now() });
+    if (message.type === "ping") this.#onPing();
     else if (message.type === "warning") this.recipients.get(message.number)?.log(message.message);
     else if (message.type === "lingered") endThreadIfUnused();
     else this.recipients.delete(message.number);
+  }
+
+  #onPing(): void {
+    const time = now();
+    this.post({ type: "pong", time });
+    for (const standby of adopters) standby.dismissExpired(time);
   }
 }
 
 let thread: Thread | undefined;
 let routes = 0;
-/** The number of open clients that have started the thread. */
+/** The number of clients that have started the thread, and are open or have adopted seats. */
 let users = 0;
+/** The clients that have adopted seats. */
+const adopters = new Set<Standby>();
 
 /** A running worker keeps this copy of the module in memory. */
 function endThreadIfUnused(): void {
-  if (users > 0) return;
+  // Ending a worker can crash Bun.
+  if (users > 0 || IS_BUN) return;
   thread?.end();
   thread = undefined;
 }
@@ -106,7 +116,10 @@ export class Standby {
   readonly #number = ++routes;
   readonly #transport: Transport;
   readonly #needsDefaultCas: boolean;
-  #state: "new" | "started" | "closed" = "new";
+  /** The seats of work that still runs although the client has started to close. */
+  readonly #adopted = new Set<Seat>();
+  #isUser = false;
+  #isClosed = false;
   #postedAt = -Infinity;
   #shortestLease = Infinity;
 
@@ -118,8 +131,8 @@ export class Standby {
 
   /** Starts the thread, unless it has started. That takes time, which a ticket should not lose. */
   start(): void {
-    if (this.#state !== "new") return;
-    this.#state = "started";
+    if (this.#isUser || this.#isClosed) return;
+    this.#isUser = true;
     users++;
     thread ??= new Thread(this.#transport.warnings);
     if (this.#needsDefaultCas) thread.shareDefaultCas();
@@ -127,12 +140,8 @@ export class Standby {
 
   /** The client's tickets must have ended. */
   close(): void {
-    const wasStarted = this.#state === "started";
-    this.#state = "closed";
-    if (!wasStarted) return;
-    users--;
-    // Ending a worker can crash Bun.
-    if (users === 0 && !IS_BUN) thread?.post({ type: "linger" });
+    this.#isClosed = true;
+    this.#leaveIfDone();
   }
 
   /** Returns the seat in which the standby now guards a ticket, or undefined if no thread runs. */
@@ -158,11 +167,54 @@ export class Standby {
     thread?.freeSeat(seat);
   }
 
+  /**
+   * Leaves the renewal of a seat to the thread, because its client is closing (SC-4). Returns a function that ends it.
+   *
+   * The renewal must not keep a process with hanging work alive. On the main thread, a pending connect would do so
+   * even on a socket that is not referenced, whereas nothing in the thread does.
+   */
+  adopt(seat: Seat): () => void {
+    this.#adopted.add(seat);
+    if (!adopters.has(this)) {
+      adopters.add(this);
+      this.#postRoute(now());
+    }
+    return () => this.#dismissAdopted(seat);
+  }
+
+  /** Dismisses the adopted seats whose holds have ended, as their work may never return. */
+  dismissExpired(time: number): void {
+    for (const seat of this.#adopted) {
+      if (validityOf(seat.state ?? BigInt(NOT_HELD)) <= time) this.#dismissAdopted(seat);
+    }
+  }
+
+  #dismissAdopted(seat: Seat): void {
+    // A seat that has been dismissed may belong to another client by now.
+    if (!this.#adopted.delete(seat)) return;
+    this.dismiss(seat);
+    if (this.#adopted.size === 0) adopters.delete(this);
+    this.#leaveIfDone();
+  }
+
+  #leaveIfDone(): void {
+    if (!this.#isUser || !this.#isClosed || this.#adopted.size > 0) return;
+    this.#isUser = false;
+    users--;
+    thread?.post({ type: "leave", number: this.#number });
+  }
+
   #postRouteIfDue(time: number): void {
-    if (!thread || time - this.#postedAt < ROUTE_INTERVAL_MS) return;
+    if (time - this.#postedAt >= ROUTE_INTERVAL_MS) this.#postRoute(time);
+  }
+
+  #postRoute(time: number): void {
+    if (!thread) return;
     this.#postedAt = time;
     const { route, warnings } = this.#transport;
-    thread.recipients.set(this.#number, warnings);
-    thread.post({ type: "route", time, number: this.#number, route, shortestLease: this.#shortestLease });
+    const number = this.#number;
+    const isClosed = adopters.has(this);
+    thread.recipients.set(number, warnings);
+    thread.post({ type: "route", time, number, route, shortestLease: this.#shortestLease, isClosed });
   }
 }

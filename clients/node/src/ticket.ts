@@ -53,6 +53,8 @@ export class Ticket implements AsyncDisposable {
   #timer?: Timer;
   /** Where the standby finds the ticket, and leaves the results of its renewals. */
   #seat?: Seat;
+  /** Ends the renewal that the standby continues for running work after a close. */
+  #endAdoption?: () => void;
   #subscription?: Subscription;
   #release?: Promise<ReleaseResult>;
   /** The release found the hold gone while the ticket should have been valid. */
@@ -130,13 +132,13 @@ export class Ticket implements AsyncDisposable {
     return credentialFields(this.#terms.keys, this.token, this.#id);
   }
 
-  /** @internal Issues the ticket at `time`. */
+  /** @internal Issues the ticket at `time`. Only the ticket of a scoped call has `onGrace`. */
   start(time: number, onGrace?: () => void): void {
     this.#holdUntil = time + this.#terms.maxHoldMs;
     this.#budgetUntil = time + this.#terms.minWorkBudgetMs;
     this.#renewAt = this.#renewalDueAt();
     this.#onGrace = onGrace;
-    this.#subscription = this.#session.closed.subscribe(() => this.#end("closed"));
+    this.#subscription = this.#session.closed.subscribe(() => this.#onClosed(onGrace !== undefined));
     const { keys, lease, graceMs } = this.#terms;
     const renewUntil = this.#holdUntil + graceMs;
     const hold = { key: keys[0] as string, token: this.token, id: this.#id, lease, renewUntil };
@@ -170,6 +172,21 @@ export class Ticket implements AsyncDisposable {
   stop(): void {
     this.remainingMs();
     this.#end();
+    this.#endAdoption?.();
+  }
+
+  /** @internal Makes a close warn of the ticket's work, until the result is removed. */
+  noteWork(): Subscription {
+    return this.#session.working.push(this.#terms.keys);
+  }
+
+  /** The ticket ends, but the lease must not expire under work that is slow to stop (SC-4). */
+  #onClosed(isScoped: boolean): void {
+    if (isScoped && this.#seat) {
+      this.#endAdoption = this.#session.standby.adopt(this.#seat);
+      this.#seat = undefined;
+    }
+    this.#end("closed");
   }
 
   #remainingAt(time: number): number {

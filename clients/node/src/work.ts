@@ -19,8 +19,17 @@ export function checkWork(work: unknown, usage: string): void {
 
 /** @internal Waits for what the work of `ticket` has returned, or refuses it. */
 export async function finishWork<T>(returned: T | Promise<T>, ticket: Ticket): Promise<T> {
-  const value = await returned;
-  if (!isObject(value)) return value;
+  const note = ticket.noteWork();
+  try {
+    const value = await returned;
+    if (isObject(value)) await finishContents(value, ticket);
+    return value;
+  } finally {
+    note.remove();
+  }
+}
+
+async function finishContents(value: object, ticket: Ticket): Promise<void> {
   const contents = new Contents(value);
   // The loop also visits the waits that are added meanwhile.
   for (const wait of contents.waits) await wait;
@@ -32,7 +41,6 @@ export async function finishWork<T>(returned: T | Promise<T>, ticket: Ticket): P
   await Promise.all(contents.promises);
   if (running) throw invalid(`the function returned ${running.kind}, ${RUNNING}`);
   if (unfinished[0]) throw invalid(`the function returned ${unfinished[0].kind}, ${LAZY}`);
-  return value;
 }
 
 /** What a value holds, at every depth of arrays, sets and the results of promises. */

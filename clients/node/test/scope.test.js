@@ -2,6 +2,7 @@ import assert from "node:assert/strict";
 import { once } from "node:events";
 import { PassThrough, Readable, Writable } from "node:stream";
 import { test } from "node:test";
+import { Ticket } from "../dist/cjs/ticket.js";
 import { simulateTime, suspend } from "./clock.js";
 import { latch, released, start } from "./mock.js";
 
@@ -147,6 +148,53 @@ test("work may close its client, which then keeps no connection", { timeout: 20_
   const release = await expect("release");
   released(release);
   await Promise.all([failed, once(release.socket, "close")]);
+});
+
+test("close warns once of work that still runs, and names its keys", async (t) => {
+  const warnings = [];
+  const { client, expect } = await start(t, { onWarning: (message) => warnings.push(message) });
+  const advance = simulateTime();
+  const finish = latch();
+  const failures = [];
+  for (const [key, wait] of [
+    ["slow", () => finish],
+    [["a", "b"], () => finish],
+    ["prompt", aborted],
+  ]) {
+    const started = latch();
+    const work = (_, signal) => Promise.all([wait(signal), started.open()]);
+    failures.push(assert.rejects(client.withLock(key, work), { reason: "closed" }));
+    (await expect("acquire")).grant();
+    await started;
+  }
+  const closing = Promise.all([client.close(), client.close()]);
+  released(await expect("release"));
+  await failures[2];
+  await advance(4900);
+  assert.deepEqual(warnings, []);
+  await Promise.all([closing, advance(200)]);
+  await Promise.all([client.close(), advance(5100)]);
+  assert.equal(warnings.length, 1);
+  assert.match(warnings[0], /still running under "slow", "a", "b";/);
+  finish.open();
+  released(await expect("release"));
+  released(await expect("release"));
+  await Promise.all(failures);
+});
+
+test("a grant that races a close starts no work, and is given up", async (t) => {
+  const { client, expect } = await start(t);
+  const { start: issue } = Ticket.prototype;
+  t.mock.method(Ticket.prototype, "start", function (...parameters) {
+    issue.apply(this, parameters);
+    void client.close();
+  });
+  const work = t.mock.fn();
+  const failed = assert.rejects(client.withLock("k", work), { reason: "closed" });
+  (await expect("acquire")).grant();
+  released(await expect("release"));
+  await failed;
+  assert.equal(work.mock.callCount(), 0);
 });
 
 function* rows() {

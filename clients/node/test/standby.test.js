@@ -1,55 +1,16 @@
 // Work that blocks the event loop. The client runs under the command in RUNTIME, and never calls `exit`.
 import assert from "node:assert/strict";
-import { execFileSync, spawn } from "node:child_process";
-import { once } from "node:events";
+import { execFileSync } from "node:child_process";
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { hostname, tmpdir } from "node:os";
 import { join } from "node:path";
-import { createInterface } from "node:readline";
 import { describe, test } from "node:test";
-import { fileURLToPath } from "node:url";
 import { createPage, NOT_HELD, seatsOf, validityOf } from "../dist/seat.js";
-import { latch, released, start } from "./mock.js";
+import { released, start } from "./mock.js";
+import { DUE, HEALTHY, runtime, scenariosOf, serve } from "./scenario.js";
 
-const [runtime, ...flags] = process.env.RUNTIME?.split(" ") ?? [process.execPath];
-const worker = fileURLToPath(new URL("busy-worker.js", import.meta.url));
+const run = scenariosOf("busy-worker.js");
 const ONLY_NODE = { skip: Boolean(process.env.RUNTIME) };
-/** With the default lease, the renewal of such a grant is due immediately. */
-const DUE = 19;
-
-/** Starts a scenario of the worker. `output` resolves with its lines once it has exited by itself. */
-function run(t, scenario, config, options = {}, { parameters = flags, variables } = {}) {
-  const env = { ...process.env, NO_PROXY: "*", no_proxy: "*", NODE_NO_WARNINGS: "1", ...variables };
-  const all = [...parameters, worker, scenario, JSON.stringify(config), JSON.stringify(options)];
-  const child = spawn(runtime, all, { env, stdio: "pipe" });
-  child.stderr.pipe(process.stderr);
-  t.after(() => child.kill());
-  const lines = [];
-  const blocked = latch();
-  createInterface({ input: child.stdout }).on("line", (line) => {
-    if (line === "blocked") blocked.open();
-    else lines.push(line);
-  });
-  const output = once(child, "close").then((status) => {
-    assert.deepEqual(status, [0, null]);
-    return lines;
-  });
-  return { blocked, output, unblock: () => child.stdin.end() };
-}
-
-/** Passes every further operation to the handler for its kind. Returns the list to which it adds them. */
-function serve({ receive }, handlers) {
-  const seen = [];
-  void (async () => {
-    for (;;) {
-      for (const operation of (await receive()).operations) {
-        seen.push(operation);
-        handlers[operation.op]?.(operation);
-      }
-    }
-  })();
-  return seen;
-}
 
 function temporaryFile(t, name, content) {
   const directory = mkdtempSync(join(tmpdir(), "ticketing-"));
@@ -58,11 +19,6 @@ function temporaryFile(t, name, content) {
   return join(directory, name);
 }
 
-const HEALTHY = {
-  acquire: ({ grant }) => grant(7n, DUE),
-  renew: ({ grant }) => grant(),
-  release: released,
-};
 const notHeld = ({ respond }) => respond(200, { released: false });
 
 describe("while the event loop is blocked", { concurrency: 2, timeout: 300_000 }, () => {
