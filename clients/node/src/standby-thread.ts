@@ -1,5 +1,5 @@
-// The standby's worker thread. It renews a ticket only if the renewal is overdue and the main thread does not respond,
-// so an outage or a slow server causes no second stream of requests. It also renews the holds of closed clients.
+// The standby's worker thread. It renews a ticket only if the renewal is overdue and the main thread is late, so an
+// outage or a slow server causes no second stream of requests. It also renews the holds of closed clients.
 
 import { performance } from "node:perf_hooks";
 import { type MessagePort, parentPort } from "node:worker_threads";
@@ -14,11 +14,16 @@ import { Trigger } from "./trigger.js";
 import { setDefaultCas } from "./trust.js";
 import { Warnings } from "./warnings.js";
 
-/** A blocked event loop is noticed within two scans, which leaves over half of the lease for the renewal. */
+/** A blocked event loop is noticed soon after a scan, which leaves over half of the lease for the renewal. */
 const SCANS_PER_LEASE = 40;
 const MIN_SCAN_INTERVAL_MS = 50;
-/** Shorter synchronous steps go unnoticed. A server allows 10 s for a TLS handshake, which takes several of them. */
+/** Bounds the steps that go unnoticed. A server allows 10 s for a TLS handshake, which takes several of them. */
 const MAX_SCAN_INTERVAL_MS = 750;
+/**
+ * The main thread is late if a ping takes this share of a scan interval. After an outage, a renewal needs about ten turns
+ * of the event loop to reconnect, so slower turns would use up the validity that the outage has left.
+ */
+const LATE_SHARE = 1 / 4;
 /** A client that has had no ticket for this time sends its route again before its next one. */
 const FORGET_AFTER_MS = 3 * ROUTE_INTERVAL_MS;
 /** How long the thread outlives its last client, so that a client for each call stays cheap. */
@@ -43,6 +48,7 @@ let clockOffset = 0;
 let isPingPending = false;
 let scanIntervalMs = Infinity;
 let scans: ReturnType<typeof setInterval> | undefined;
+let pingDeadline: ReturnType<typeof setTimeout> | undefined;
 let lingering: ReturnType<typeof setTimeout> | undefined;
 
 /** Returns the main thread's time. It lags by the delay of a message, and is never ahead, so no validity is too long. */
@@ -55,15 +61,22 @@ function post(message: FromStandby): void {
 }
 
 function ping(): void {
-  if (!isPingPending) post({ type: "ping" });
+  if (isPingPending) return;
   isPingPending = true;
+  post({ type: "ping" });
+  if (scanIntervalMs < Infinity) pingDeadline = setTimeout(scan, scanIntervalMs * LATE_SHARE);
+}
+
+function onPong(): void {
+  isPingPending = false;
+  clearTimeout(pingDeadline);
 }
 
 function onMessage(message: ToStandby): void {
   if ("time" in message) clockOffset = message.time - performance.now();
   if (message.type === "page") seats.push(...seatsOf(message.page));
   else if (message.type === "trust") setDefaultCas(message.certificates);
-  else if (message.type === "pong") isPingPending = false;
+  else if (message.type === "pong") onPong();
   else if (message.type === "leave") onLeave(message.number);
   else onRoute(message);
 }
@@ -96,7 +109,7 @@ function scanEvery(intervalMs: number): void {
 function scan(): void {
   const time = mainTime();
   const localTime = performance.now();
-  const isBlocked = isPingPending;
+  const isLate = isPingPending;
   for (const [seat, { state, stop }] of renewals) {
     if (seat.state !== state || time >= validityOf(state)) stop.abort();
   }
@@ -111,7 +124,7 @@ function scan(): void {
     // A ping also makes the main thread free the seats of a closed client that have expired.
     ping();
     const isRenewable = time < validity && validity < seat.renewUntil && !renewals.has(seat);
-    if (isRenewable && (isBlocked || client.isClosed)) void renew(seat, state, client);
+    if (isRenewable && (isLate || client.isClosed)) void renew(seat, state, client);
   }
   forgetIdleClients(localTime);
 }

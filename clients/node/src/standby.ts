@@ -1,5 +1,5 @@
-// The main thread's side of the standby: a worker thread that renews tickets while the event loop is blocked, and
-// the holds of work that outlasts its client.
+// The main thread's side of the standby: a worker thread that renews tickets while the event loop is blocked or
+// slow, and the holds of work that outlasts its client.
 
 import { Worker } from "node:worker_threads";
 import { IS_BUN } from "./runtime.js";

@@ -51,6 +51,17 @@ const scenarios = {
     await lockAndClose();
   },
   untilRenewed: () => connect().withLock("k", options, (ticket) => blockWhile(() => isUnchanged(ticket))),
+  crawling: () =>
+    connect().withLock("k", async (ticket, signal) => {
+      // The standby does not use this, so the server can tell the threads apart.
+      ticket.credentials = () => '"key":"from the main thread"';
+      while (!signal.aborted && ticket.remainingMs() < 25_000) {
+        // A step is shorter than the standby's interval between scans.
+        const end = performance.now() + 450;
+        blockWhile(() => performance.now() < end);
+        await sleep(0);
+      }
+    }),
   withBusyThreadPool: () =>
     connect().withLock("k", (ticket) => {
       // It occupies a thread of libuv until the input ends.

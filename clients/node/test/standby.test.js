@@ -204,6 +204,14 @@ test("the standby leaves a slow renewal to an event loop that runs", async (t) =
   assert.equal((await output).at(-1), "succeeded");
 });
 
+test("the standby renews for an event loop that is slow without ever being blocked for long", async (t) => {
+  const mock = await start(t);
+  const { output } = run(t, "crawling", { urls: mock.urls });
+  const renew = ({ body, grant }) => body.key === "k" && grant();
+  serve(mock, { ...HEALTHY, acquire: ({ grant }) => grant(7n, 21), renew });
+  assert.equal((await output).at(-1), "succeeded");
+});
+
 const NEEDS_PROC = { skip: process.platform !== "linux", timeout: 60_000 };
 
 test("the standby leaves the program's streams blocking", NEEDS_PROC, async (t) => {
