@@ -1,5 +1,6 @@
 // Measures lock operations. Usage: node main.mjs ticketing|scoped|job|semaphore|watch|redis HOST:PORT
 // For each line `TASKS SECONDS` on stdin, it prints the operations per second and the CPU microseconds of each.
+// The first line with each number of tasks takes longer, because it warms up until the rate is steady.
 // NODE_PATH must provide node-redis.
 import assert from "node:assert/strict";
 import { randomUUID } from "node:crypto";
@@ -8,6 +9,10 @@ import { createInterface } from "node:readline";
 import { Client } from "ticketing-client";
 
 const UNLOCK = "return redis.call('get', KEYS[1]) == ARGV[1] and redis.call('del', KEYS[1]) or 0";
+const WINDOW_SECONDS = 1;
+/** The rate is steady once this many windows in a row have not exceeded the best one by `MIN_GAIN`. */
+const STEADY_WINDOWS = 3;
+const MIN_GAIN = 1.02;
 
 const noWork = () => {};
 
@@ -53,18 +58,40 @@ const systems = {
   },
 };
 
-const [system, address] = process.argv.slice(2);
-const { prepare, close } = await systems[system](address);
-for await (const line of createInterface({ input: process.stdin })) {
-  const [tasks, seconds] = line.split(" ").map(Number);
-  const [start, usage] = [performance.now(), process.cpuUsage()];
+/** Repeats each operation in its own task. */
+async function measure(operations, seconds) {
+  const start = performance.now();
+  const usage = process.cpuUsage();
   let count = 0;
   const loop = async (operation) => {
     for (; performance.now() < start + seconds * 1000; count++) await operation();
   };
-  await Promise.all(Array.from({ length: tasks }, () => loop(prepare(randomUUID()))));
+  await Promise.all(operations.map(loop));
   const { user, system } = process.cpuUsage(usage);
-  const rate = (1000 * count) / (performance.now() - start);
-  console.log(JSON.stringify({ rate, cpu_us: (user + system) / count }));
+  return { rate: (1000 * count) / (performance.now() - start), cpu_us: (user + system) / count };
+}
+
+/** V8 keeps optimizing for many seconds, and more for one library than for another. */
+async function warmUp(operations) {
+  let best = 0;
+  let steady = 0;
+  while (steady < STEADY_WINDOWS) {
+    const { rate } = await measure(operations, WINDOW_SECONDS);
+    if (rate > best * MIN_GAIN) {
+      best = rate;
+      steady = 0;
+    } else steady++;
+  }
+}
+
+const [system, address] = process.argv.slice(2);
+const { prepare, close } = await systems[system](address);
+const warm = new Set();
+for await (const line of createInterface({ input: process.stdin })) {
+  const [tasks, seconds] = line.split(" ").map(Number);
+  const operations = Array.from({ length: tasks }, () => prepare(randomUUID()));
+  if (!warm.has(tasks)) await warmUp(operations);
+  warm.add(tasks);
+  console.log(JSON.stringify(await measure(operations, seconds)));
 }
 await close();
