@@ -1,8 +1,7 @@
 import type { Attempt, Call, Carrier } from "./call.js";
-import type { Post } from "./http.js";
+import type { Post } from "./connection.js";
 import type { Node } from "./node.js";
 import type { Pace } from "./pace.js";
-import { RESPONSE_TIMEOUT_MS } from "./request.js";
 import { now } from "./time.js";
 import { Timeout } from "./timer.js";
 
@@ -46,11 +45,6 @@ export class Batch implements Carrier, Post {
 
   get isWanted(): boolean {
     return this.#wanted > 0;
-  }
-
-  get isPoll(): boolean {
-    if (this.route !== "acquire") return this.route === "watch";
-    return (this.attempts[0] as Attempt).timeoutMs > RESPONSE_TIMEOUT_MS;
   }
 
   /** Adds the next attempt of a call. Returns false if the batch has no capacity for it. */

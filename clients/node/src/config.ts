@@ -2,7 +2,6 @@ import { readFileSync } from "node:fs";
 import { inspect } from "node:util";
 import { check, invalid, TicketingError } from "./errors.js";
 import { parseCas } from "./pem.js";
-import { exposesToProxy } from "./runtime.js";
 
 /** @internal */
 export const DEFAULT_URL = "http://127.0.0.1:5280";
@@ -86,15 +85,6 @@ export function baseUrls({ urls, caFile }: Config): string[] {
     check(!caFile || /^https:/i.test(text), `a CA file is set, but ${text} does not use https`);
     return text.replace(/\/+$/, "");
   });
-}
-
-/** @internal */
-export function checkProxy(urls: string[]): void {
-  const exposed = urls.find((url) => exposesToProxy(new URL(url)));
-  check(
-    !exposed,
-    `Bun would send the secret for ${exposed} to HTTP_PROXY; add the host to NO_PROXY, or use https`,
-  );
 }
 
 function readText(description: string, path: string): string {

@@ -7,7 +7,7 @@ const SILENCE_HINT =
   "server; check its /readyz)";
 const URL_HINT = " (check the URL's scheme and port against the server's listen-http)";
 /** This library's words for the failures that a wrong scheme or port cannot explain. They follow the node's URL. */
-const NAMED_CAUSES = /: (certificate refused|dns\.lookup|the name |too many concurrent waits)/;
+const NAMED_CAUSES = /: (certificate refused|dns\.lookup|the name )/;
 
 interface NodeFailure {
   readonly node: Node;

@@ -1,6 +1,5 @@
 import dns from "node:dns";
 import { Node } from "./node.js";
-import { mayUseProxy } from "./runtime.js";
 import { now } from "./time.js";
 import { settledWithin } from "./trigger.js";
 
@@ -29,8 +28,6 @@ export class Host {
   /** `addresses` are those that the name is already known to have. */
   constructor(url: URL, addresses: string[] = []) {
     this.#first = new Node(url);
-    // `NO_PROXY` exempts names, so an address in their place could send the secret to the proxy.
-    if (mayUseProxy(url)) this.#first.address = this.#first.hostname;
     this.#needsLookup = this.#first.address === undefined;
     this.nodes = [this.#first];
     if (this.#needsLookup && addresses.length > 0) this.#update(new Set(addresses));

@@ -232,8 +232,6 @@ export class Lane {
     stall.cancel();
     protection?.cancel();
     this.#forget(batch);
-    // A finished `node:http` request keeps its batch until a full garbage collection, but must not keep the calls.
-    batch.attempts = [];
     this.#schedule();
   }
 

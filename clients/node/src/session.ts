@@ -1,4 +1,4 @@
-import { baseUrls, type Config, checkNames, checkProxy, readCa, readSecret } from "./config.js";
+import { baseUrls, type Config, checkNames, readCa, readSecret } from "./config.js";
 import { check, TicketingError } from "./errors.js";
 import { Expectations } from "./expectations.js";
 import { List } from "./list.js";
@@ -39,7 +39,6 @@ function createTransport(config: Config): Transport {
   const urls = baseUrls(config);
   const warnings = new Warnings(config.onWarning);
   const secret = readSecret(config);
-  if (secret) checkProxy(urls);
   const secretFile = config.secretFile && absolute(config.secretFile);
   const ca = readCa(config, (message) => warnings.log(message));
   return new Transport({ urls, ca, secret, secretFile }, warnings, new Expectations(config, urls));

@@ -34,9 +34,9 @@ class Thread {
         // Otherwise Node opens the program's own streams for the worker, which makes their pipes non-blocking.
         stdout: true,
         stderr: true,
-        // The application's options and NODE_OPTIONS would run its preloaded modules again. Bun needs NO_PROXY.
+        // The application's options and NODE_OPTIONS would run its preloaded modules again.
         execArgv: [],
-        env: IS_BUN ? process.env : {},
+        env: {},
         // The default reserves hundreds of megabytes, which aborts a process that has a limit on its address space.
         resourceLimits: { codeRangeSizeMb: 16 },
       });

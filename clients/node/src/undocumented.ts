@@ -1,7 +1,6 @@
 // Everything that relies on behaviour which Node, Bun or Deno does not document. Each function says what happens if
 // that behaviour changes. None of them can cause an early release.
 
-import type { Agent, ClientRequest } from "node:http";
 import { PassThrough, type Stream, Writable } from "node:stream";
 import type { Worker } from "node:worker_threads";
 
@@ -33,22 +32,3 @@ export function hasExited(worker: Worker & { threadName?: string | null }): bool
 export function areTimersFake(): boolean {
   return setTimeout.name !== "setTimeout" || setImmediate.name !== "setImmediate";
 }
-
-/**
- * Returns the agent that a request really uses, which HTTP mocks replace. Without it, a request counts as sent
- * before it has a connection, so a failed acquire is cancelled or `indeterminate`.
- */
-export function agentOf(request: ClientRequest & { agent?: Agent }): Agent | undefined {
-  return request.agent;
-}
-
-/**
- * Keeps Deno from silently resending a request whose reused connection closes, which it does even after
- * `destroy`. Otherwise a resent release can report a loss that did not happen.
- */
-export function preventResend(request: ClientRequest): void {
-  if (request.reusedSocket) request.reusedSocket = false;
-}
-
-/** Bun's code for a connection that could not be opened. With another, the request counts as possibly sent. */
-export const BUN_CONNECT_FAILURE = "FailedToOpenSocket";

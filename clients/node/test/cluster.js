@@ -1,7 +1,7 @@
 // A cluster without sockets, so that simulated time cannot overtake a response.
 import assert from "node:assert/strict";
 import { Client } from "ticketing-client";
-import { Agents } from "../dist/cjs/http.js";
+import { Pool } from "../dist/cjs/pool.js";
 import { simulateTime, stopSimulation } from "./clock.js";
 
 export const SILENCE_HINT =
@@ -32,7 +32,7 @@ function respond(node, post) {
 
 /** Starts a client in simulated time. `nodes` maps names to behaviours, and a test may change it. */
 export function simulate(t, nodes, onWarning = () => {}) {
-  const exchange = t.mock.method(Agents.prototype, "post", (post) => {
+  const exchange = t.mock.method(Pool.prototype, "post", (post) => {
     const node = nodes[post.node.url.pathname.slice(1)];
     if (node === DEAD) return "connect ECONNREFUSED";
     post.isSent = node !== UNREACHABLE;

@@ -5,12 +5,12 @@ import dns from "node:dns";
 import { once } from "node:events";
 import http from "node:http";
 import net from "node:net";
-import { Duplex, PassThrough } from "node:stream";
 import { test } from "node:test";
 import { setImmediate } from "node:timers/promises";
-import { Agents } from "../dist/http.js";
+import { Client } from "ticketing-client";
 import { Node } from "../dist/node.js";
-import { simulateTime } from "./clock.js";
+import { Pool } from "../dist/pool.js";
+import { simulateTime, suspend } from "./clock.js";
 import { start } from "./mock.js";
 
 const FREE = '{"version": "1", "holders": []}';
@@ -32,23 +32,20 @@ test("a connection is reused, unless its response is too large", async (t) => {
 });
 
 test("from 16 connections, a new one replaces an idle one to another node", async (t) => {
-  const agents = new Agents();
-  t.after(() => agents.close());
-  const sockets = [];
+  const pool = new Pool();
+  t.after(() => pool.close());
   const postTogether = async (count) => {
     const server = http.createServer((_, response) => response.end(FREE));
     server.keepAliveTimeout = 0;
     t.after(() => server.close());
     await once(server.listen(0, "127.0.0.1"), "listening");
     const node = new Node(new URL(`http://127.0.0.1:${server.address().port}`));
-    const post = () => agents.post({ node, route: "batch", encode: () => "" }, "");
+    const post = () => pool.post({ node, route: "batch", encode: () => "" }, "");
     await Promise.all(Array.from({ length: count }, post));
     await setImmediate();
   };
-  const { request } = http;
-  const collect = (socket) => sockets.push(socket);
-  t.mock.method(http, "request", (options) => request(options).on("socket", collect));
-  const countOpen = () => sockets.filter((socket) => !socket.destroyed).length;
+  const connect = t.mock.method(net, "connect");
+  const countOpen = () => connect.mock.calls.filter(({ result }) => !result.destroyed).length;
   await postTogether(8);
   await postTogether(7);
   assert.equal(countOpen(), 15);
@@ -70,23 +67,55 @@ test("only a request in flight keeps the process running", async (t) => {
   assert.deepEqual(await exit, [0, null]);
 });
 
-test("a request gets through an interceptor that connects only once it has the request", async (t) => {
+for (const [limit, keepAliveTimeout, usableMs] of [
+  ["the client's limit", 0, 30_000],
+  ["a second before the limit that its server announces", 20_000, 19_000],
+]) {
+  test(`an idle connection is not used after ${limit}`, async (t) => {
+    const { client, server, expect } = await start(t);
+    server.keepAliveTimeout = keepAliveTimeout;
+    simulateTime();
+    const sockets = [];
+    for (const idleMs of [0, usableMs - 200, usableMs + 200]) {
+      suspend(idleMs);
+      const state = client.holders("k");
+      const { send, socket } = await expect("watch");
+      send(200, FREE);
+      await state;
+      sockets.push(socket);
+    }
+    assert.deepEqual([sockets[1] === sockets[0], sockets[2] === sockets[0]], [true, false]);
+  });
+}
+
+test("a response that is cut short fails its attempt", async (t) => {
   const { client, expect } = await start(t);
-  // The HTTP mocks of an application's tests replace the agent like this.
-  const agent = new http.Agent();
-  agent.createConnection = (options) => {
-    const [readable, writable] = [new PassThrough(), new PassThrough()];
-    writable.once("readable", () => {
-      const socket = net.connect(options.port, options.host);
-      t.after(() => socket.destroy());
-      writable.pipe(socket).pipe(readable);
-    });
-    return Duplex.from({ readable, writable });
-  };
-  const { request } = http;
-  t.mock.method(http, "request", (options) => request({ ...options, agent }));
-  const answer = async () => (await expect("watch")).send(200, FREE);
-  await Promise.all([client.holders("k"), answer()]);
+  const state = client.holders("k");
+  (await expect("watch")).socket.end(`HTTP/1.1 200 OK\r\ncontent-length: 99\r\n\r\n${FREE}`);
+  (await expect("watch")).send(200, '{"version": "2", "holders": [], "waiting": 5}');
+  assert.equal((await state).waiting, 5);
+});
+
+test("no secret, path or host adds a line to a request", async (t) => {
+  const { server, urls, expect } = await start(t);
+  for (const secret of ["a\r\nx: y", "a\nx: y", "a\r", "a\0", "a\u010d\u010ax: y"]) {
+    assert.throws(() => new Client({ urls, secret }), { code: "invalid" });
+  }
+  assert.throws(() => new Client({ urls: ["http://127.0.0.1\r\nx: y"] }), { code: "invalid" });
+  const { port } = server.address();
+  const client = new Client({
+    urls: [`http://127.0.\r\n0.1:${port}/a b\r\nx: \u010d\u010a\0y`],
+    secret: "s",
+  });
+  t.after(() => client.close());
+  const received = once(server, "request");
+  const state = client.holders("k");
+  (await expect("watch")).send(200, FREE);
+  const [{ url, headers }] = await received;
+  assert.equal(url, "/a%20bx:%20%C4%8D%C4%8A%00y/v1/watch");
+  assert.deepEqual(Object.keys(headers), ["host", "content-type", "authorization", "content-length"]);
+  assert.equal(headers.host, `127.0.0.1:${port}`);
+  await state;
 });
 
 test("a failed lookup is not blamed on the URL's scheme and port", async (t) => {

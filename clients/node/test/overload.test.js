@@ -4,6 +4,7 @@ import dns from "node:dns";
 import { getEventListeners, once } from "node:events";
 import fs from "node:fs";
 import http from "node:http";
+import net from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { text } from "node:stream/consumers";
@@ -89,10 +90,11 @@ test("a renewal that throws is repeated, and the loss is still reported", async 
   const { hold } = await start(t);
   const ticket = await hold();
   let count = 0;
-  t.mock.method(http, "request", () => {
+  t.mock.method(net, "connect", () => {
     if (++count === 2) suspend(30_000);
     throw new Error("out of resources");
   });
+  // The idle connection is then too old for the renewal.
   suspend(11_000);
   await once(ticket.signal, "abort");
   assert.deepEqual([ticket.signal.reason.reason, count >= 2], ["expired", true]);
@@ -110,7 +112,6 @@ test("finished calls retain no ticket, signal or listener", async (t) => {
   const work = (...parameters) => references.push(...parameters.map((value) => new WeakRef(value)));
   for (let call = 0; call < 50; call++) await client.withLock(`k${call}`, { signal }, work);
   await collectGarbage();
-  // The pooled connection may still refer to the latest call.
-  assert.equal(references.slice(0, -2).filter((reference) => reference.deref()).length, 0);
+  assert.equal(references.filter((reference) => reference.deref()).length, 0);
   assert.equal(getEventListeners(signal, "abort").length, 0);
 });

@@ -1,13 +1,11 @@
-// What differs between the `node:http` of Node, Bun and Deno. The client runs under the command in RUNTIME.
+// What differs between the sockets of Node, Bun and Deno. The client runs under the command in RUNTIME.
 import assert from "node:assert/strict";
 import { execFile, execFileSync, spawn } from "node:child_process";
 import { once } from "node:events";
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
-import net from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { createInterface } from "node:readline";
-import { pipeline } from "node:stream";
 import { after, describe, test } from "node:test";
 import tls from "node:tls";
 import { fileURLToPath } from "node:url";
@@ -37,13 +35,7 @@ const forAddress = issue("address", `${LEAF}IP:127.0.0.1`);
 
 /** Starts a client. Returns a function that sends it a command, and resolves with the first response. */
 function open(t, settings, variables) {
-  const inherited = Object.entries(process.env).filter(([name]) => !/_proxy$/i.test(name));
-  const env = {
-    ...Object.fromEntries(inherited),
-    ADDRESSES: "127.0.0.1",
-    NODE_NO_WARNINGS: "1",
-    ...variables,
-  };
+  const env = { ...process.env, ADDRESSES: "127.0.0.1", NODE_NO_WARNINGS: "1", ...variables };
   const child = spawn(runtime, [...flags, worker], { env, stdio: ["pipe", "pipe", "inherit"] });
   t.after(() => child.kill());
   const waiting = new Map();
@@ -207,7 +199,7 @@ test("hundreds of long polls do not hold up a release", async (t) => {
 test("hundreds of long polls do not hold up a try", async (t) => {
   const { urls, receive } = await start(t);
   const send = open(t, { addresses: urls, poll_ms: 20_000 });
-  for (let count = 0; count < 200; count++) send("watch", { key: "k" });
+  for (let count = 0; count < 300; count++) send("watch", { key: "k" });
   const tried = latch();
   let polls = 0;
   async function serve() {
@@ -216,50 +208,89 @@ test("hundreds of long polls do not hold up a try", async (t) => {
       if (op === "acquire") return grant();
       if (body.wait) polls++;
       else respond(200, { version: "1", holders: [] });
-      if (body.wait && polls === 192) tried.open(send("acquire", LOCK));
+      if (body.wait && polls === 300) tried.open(send("acquire", LOCK));
     }
   }
   void serve();
   assert.equal((await tried).result, "ticket");
 });
 
-test("a name that NO_PROXY exempts does not go through the proxy", async (t) => {
-  const proxy = await start(t);
-  const { urls, expect } = await start(t, { hosts: ["localhost"] });
-  const variables = { http_proxy: new URL(proxy.urls[0]).origin, no_proxy: "localhost" };
-  open(t, { addresses: urls }, variables)("acquire", LOCK);
-  const leaked = once(proxy.server, "request").then(() => assert.fail("the proxy got a request"));
-  await Promise.race([leaked, expect("acquire")]);
-});
-
-test("the secret does not go through a proxy unencrypted", async (t) => {
-  const proxy = await start(t);
-  const { urls, expect } = await start(t);
-  const variables = { HTTP_PROXY: new URL(proxy.urls[0]).origin, NO_PROXY: "other.invalid" };
-  const send = open(t, { addresses: urls }, variables);
-  const { result, detail } = await send.opened;
-  if (result === "invalid") return assert.match(detail, /Bun.*NO_PROXY/);
-  send("acquire", LOCK);
-  const leaked = once(proxy.server, "request").then(() => assert.fail("the proxy got a request"));
-  await Promise.race([leaked, expect("acquire")]);
-});
-
-for (const host of ["localhost", "127.0.0.1"]) {
-  test(`with a proxy for https, a certificate that is not for ${host} gets no secret`, async (t) => {
+for (const [scheme, settings] of [
+  ["http", {}],
+  ["https", { tls: forAddress }],
+]) {
+  test(`a request to an ${scheme} URL ignores the proxy variables`, async (t) => {
     const proxy = await start(t);
-    proxy.server.on("connect", ({ url }, socket) => {
-      const upstream = net.connect(Number(url.split(":")[1]), "127.0.0.1");
-      socket.write("HTTP/1.1 200 OK\r\n\r\n");
-      pipeline(socket, upstream, socket, () => {});
-    });
-    const impostor = await start(t, { hosts: [host], tls: forName });
-    const genuine = await start(t, { hosts: ["127.0.0.1"], tls: forAddress });
-    const settings = { addresses: [...impostor.urls, ...genuine.urls], ca_file: caFile };
-    open(t, settings, { HTTPS_PROXY: new URL(proxy.urls[0]).origin })("acquire", LOCK);
-    const leaked = impostor.receive().then(() => assert.fail("the impostor got a request"));
-    await Promise.race([leaked, genuine.expect("acquire")]);
+    const { urls, expect } = await start(t, settings);
+    const { origin } = new URL(proxy.urls[0]);
+    const variables = { HTTP_PROXY: origin, HTTPS_PROXY: origin, NODE_USE_ENV_PROXY: "1" };
+    open(t, { addresses: urls, ca_file: settings.tls && caFile }, variables)("acquire", LOCK);
+    const leaked = once(proxy.server, "connection").then(() => assert.fail("the proxy got a connection"));
+    const request = await Promise.race([leaked, expect("acquire")]);
+    assert.equal(request.authorization, "Bearer hunter2");
+  });
+
+  test(`an ${scheme} connection is reused until its server sends what nobody asked for`, async (t) => {
+    const { urls, expect } = await start(t, settings);
+    const send = open(t, { addresses: urls, ca_file: settings.tls && caFile });
+    async function exchange() {
+      const refused = send("acquire", LOCK);
+      const { refuse, socket } = await expect("acquire");
+      refuse(403, "forbidden");
+      assert.equal((await refused).result, "auth");
+      return socket;
+    }
+    const socket = await exchange();
+    assert.ok((await exchange()) === socket);
+    socket.write("HTTP/1.1 408 Request Timeout\r\ncontent-length: 0\r\n\r\n");
+    await closing({ socket });
+    assert.ok((await exchange()) !== socket);
+  });
+
+  test(`concurrent ${scheme} responses do not mix`, async (t) => {
+    const { urls, expect } = await start(t, settings);
+    const send = open(t, { addresses: urls, ca_file: settings.tls && caFile });
+    const keys = Array.from("abcdefgh");
+    const refusals = keys.map((key) => send("watch", { key }));
+    const requests = [];
+    for (const _ of keys) requests.push(await expect("watch"));
+    for (const { body, refuse } of requests) refuse(403, "forbidden", { detail: body.key.repeat(5000) });
+    const details = (await Promise.all(refusals)).map(({ detail }) => detail);
+    assert.deepEqual(
+      details,
+      keys.map((key) => `forbidden: ${key.repeat(5000)}`),
+    );
+  });
+
+  test(`an ${scheme} response can span many reads and end with its connection`, async (t) => {
+    const { urls, expect } = await start(t, settings);
+    const refused = open(t, { addresses: urls, ca_file: settings.tls && caFile })("acquire", LOCK);
+    const detail = "é€".repeat(10_000);
+    const body = JSON.stringify({ code: "forbidden", definite: true, detail }).padStart(300_000);
+    (await expect("acquire")).socket.end(
+      `HTTP/1.1 100 Continue\r\n\r\nHTTP/1.0 403 Forbidden\r\n\r\n${body}`,
+    );
+    assert.equal((await refused).detail, `forbidden: ${detail}`);
   });
 }
+
+test("a new connection resumes only its own node's TLS session", {
+  skip: Boolean(process.env.RUNTIME),
+}, async (t) => {
+  const hosts = ["127.0.0.1", "127.0.0.2"];
+  const { client, expect } = await start(t, { hosts, aliases: ["127.0.0.2"], tls: forAddress, caFile });
+  const first = client.holders("k");
+  const full = await expect("watch");
+  full.respond(200, { version: "1", holders: [] });
+  await first;
+  const second = client.holders("k");
+  (await expect("watch")).socket.destroy();
+  // The other address has the same server, whose certificate does not cover it.
+  const resumed = await expect("watch");
+  assert.deepEqual([resumed.node, resumed.socket.isSessionReused()], ["a", true]);
+  resumed.respond(200, { version: "1", holders: [] });
+  await second;
+});
 
 test("connections share one parse of the CA file", { skip: Boolean(process.env.RUNTIME) }, async (t) => {
   const parse = t.mock.method(tls, "createSecureContext");
@@ -274,8 +305,7 @@ test("connections share one parse of the CA file", { skip: Boolean(process.env.R
 /** Runs a script of this directory, and resolves with its output. */
 function execute(script, parameters) {
   const path = fileURLToPath(new URL(script, import.meta.url));
-  const env = { ...process.env, NO_PROXY: "*", no_proxy: "*" };
-  return promisify(execFile)(runtime, [...flags, path, ...parameters], { env });
+  return promisify(execFile)(runtime, [...flags, path, ...parameters]);
 }
 
 test("work that exits the process is not recorded, and exits 82 instead of 0 if it may run again", async (t) => {

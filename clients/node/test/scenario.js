@@ -24,7 +24,7 @@ export function scenariosOf(script) {
 
 /** Starts a scenario of a script. `output` resolves with its lines once it has exited by itself. */
 function run(worker, t, scenario, config, options = {}, { parameters = flags, variables } = {}) {
-  const env = { ...process.env, NO_PROXY: "*", no_proxy: "*", NODE_NO_WARNINGS: "1", ...variables };
+  const env = { ...process.env, NODE_NO_WARNINGS: "1", ...variables };
   const all = [...parameters, worker, scenario, JSON.stringify(config), JSON.stringify(options)];
   const child = spawn(runtime, all, { env, stdio: "pipe" });
   child.stderr.pipe(process.stderr);

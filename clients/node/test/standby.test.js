@@ -102,8 +102,7 @@ describe("while the event loop is blocked", { concurrency: 2, timeout: 300_000 }
         const { grant, socket } = await expect("acquire");
         grant();
         await blocked;
-        // Bun has closed its connection.
-        if (socket.writable) socket[how]();
+        socket[how]();
         setTimeout(unblock, 300);
         notHeld(await expect("release"));
         assert.deepEqual(await output, ["not_held"]);
