@@ -8,8 +8,13 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"log/slog"
+	"sync"
 	"time"
 )
+
+// warningTimeout is how long Close waits for the logger to take its own warnings.
+const warningTimeout = 500 * time.Millisecond
 
 // A Client is safe for concurrent use. It connects on demand.
 type Client struct {
@@ -18,8 +23,9 @@ type Client struct {
 	open      context.Context // ends at Close
 	close     context.CancelFunc
 	tickets   ticketSet
-	calls     taskSet // acquires and scoped calls
-	settling  taskSet // cancels and releases, which can outlive their callers
+	calls     taskSet  // acquires and scoped calls
+	settling  taskSet  // cancels and releases, which can outlive their callers
+	stopping  sync.Map // has the tickets that have ended before their work, until Close reports them
 }
 
 // New checks the configuration and returns a client. Its errors match [ErrInvalid].
@@ -38,18 +44,35 @@ func New(config Config) (*Client, error) {
 }
 
 // Close ends pending acquires and watches. Tickets are lost but not released, because their work may still be
-// running. Close waits up to 5 s for the work of [Client.WithLock] and [Client.Campaign] to return, and then
-// for cancels and releases that are in flight. If that work itself calls Close, the call takes the full 5 s.
-// Close always returns nil.
+// running. Close waits up to 5 s for the work of scoped calls, jobs and leaders to return, and then for cancels
+// and releases that are in flight. If that work itself calls Close, the call takes the full 5 s.
+//
+// Work that takes longer is logged. Although its ticket shows [ErrClosed], its lock renews until the work returns,
+// and is then released. Close always returns nil.
 func (c *Client) Close() error {
 	c.close()
 	c.tickets.wakeAll()
 	limit := newLimit(settleTimeout, nil)
 	limit.await(c.calls.running())
 	limit.await(c.transport.logging.running())
-	await(context.Background(), c.settling.running())
-	c.transport.close()
+	settling := c.settling.running()
+	// A program often exits right after Close, which would lose the warnings.
+	newLimit(warningTimeout, nil).await(c.warnOfRunningWork())
+	await(context.Background(), settling)
+	// The remaining holds keep their connections, because a server at its limit refuses new ones.
+	c.tickets.whenEmpty(c.transport.close)
 	return nil
+}
+
+// warnOfRunningWork logs each work that is still running, once however often the client is closed.
+func (c *Client) warnOfRunningWork() (warnings []task) {
+	const message = "work is still running after Close; its lock, unless lost, renews until the work returns"
+	for ticket := range c.stopping.Range {
+		if key, isUnreported := c.stopping.LoadAndDelete(ticket); isUnreported {
+			warnings = append(warnings, c.transport.log(slog.LevelWarn, message, "key", key))
+		}
+	}
+	return warnings
 }
 
 var errLostAtClose = fmt.Errorf("%w: %w", ErrLost, ErrClosed)

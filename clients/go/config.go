@@ -33,7 +33,8 @@ type Config struct {
 	Poll time.Duration
 	// Logger receives a warning at most once a minute while requests fail, and as often for a leader's lost terms
 	// and for each node whose proxy refuses batches. It receives one warning if a certificate in CAFile is damaged.
-	// Jobs log a superseded number, and a result that may not be recorded. The default is [slog.Default].
+	// Jobs log a superseded number, and a result that may not be recorded. [Client.Close] logs work that is still
+	// running. The default is [slog.Default].
 	Logger *slog.Logger
 }
 

@@ -22,7 +22,7 @@ func (t *Ticket) ensureBudget(ctx context.Context, budget time.Duration) (isGone
 		}
 		timeout = min(timeout, spare/2)
 	}
-	r, err := t.sendRenewal(ctx, timeout)
+	r, err := t.sendRenewal(ctx, t.client.limit(timeout))
 	isGone = err == nil && r.Code != ""
 	if err == nil && !isGone {
 		t.validUntil = max(t.validUntil, r.validUntil())
@@ -63,14 +63,19 @@ func (t *Ticket) signalAt() time.Duration {
 	return min(t.validUntil, max(t.validUntil-t.grace, t.budgetUntil))
 }
 
-// checkValidity returns the time left. It ends the ticket if there is none, and signals the work if the grace has
-// begun. The caller holds the mutex.
+// checkValidity returns the time that the hold has left. It ends the hold if there is none, and signals the work if
+// the grace has begun or the client has closed. The caller holds the mutex.
 func (t *Ticket) checkValidity(now time.Duration) time.Duration {
 	left := min(t.validUntil, t.holdUntil) - now
+	isClosed := t.client.open.Err() != nil
+	if isClosed {
+		t.invalidate(errLostAtClose)
+	}
 	switch {
-	case t.ctx.Err() != nil:
+	case t.hasHoldEnded:
 		return 0
-	case t.client.open.Err() != nil:
+	case isClosed && !t.isWorking:
+		// Running work keeps its hold, or the next holder could start before that work has stopped (SC-4).
 		t.end(errLostAtClose)
 		return 0
 	case left <= 0 && t.holdUntil <= t.validUntil:
@@ -97,7 +102,9 @@ func (t *Ticket) tick(now time.Duration) {
 	if now >= t.renewAt {
 		t.renewAt = never
 		if t.validUntil-t.grace < t.holdUntil {
-			go t.renew()
+			var ctx context.Context
+			ctx, t.cancelRenewal = context.WithCancel(context.Background())
+			go t.renew(ctx)
 		}
 	}
 	delay := min(t.renewAt, t.signalAt(), t.holdUntil) - now
@@ -108,8 +115,8 @@ func (t *Ticket) tick(now time.Duration) {
 	}
 }
 
-func (t *Ticket) renew() {
-	r, err := t.sendRenewal(t.ctx, never)
+func (t *Ticket) renew(ctx context.Context) {
+	r, err := t.sendRenewal(ctx, newLimit(never, nil))
 	t.mutex.Lock()
 	defer t.mutex.Unlock()
 	now := t.client.transport.now()
@@ -125,7 +132,7 @@ func (t *Ticket) renew() {
 	t.tick(now)
 }
 
-func (t *Ticket) sendRenewal(ctx context.Context, timeout time.Duration) (*reply, error) {
+func (t *Ticket) sendRenewal(ctx context.Context, limit *limit) (*reply, error) {
 	body := t.fields()
 	body.RequestID = *t.id
 	body.Lease = seconds(t.lease)
@@ -133,7 +140,7 @@ func (t *Ticket) sendRenewal(ctx context.Context, timeout time.Duration) (*reply
 		return message{fields: body, timeout: t.renewalTimeout(now), lane: t.client.transport.renewals}
 	}
 	renewal := request{"renew", build, (*reply).hasValidity, onlyNotHeld}
-	r, _, err := t.client.transport.call(ctx, t.client.limit(timeout), renewal)
+	r, _, err := t.client.transport.call(ctx, limit, renewal)
 	return r, err
 }
 

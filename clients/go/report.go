@@ -35,6 +35,7 @@ func (j *job) runWork(ctx context.Context, ticket *Ticket) (stop, err error) {
 		if hasReturned {
 			return
 		}
+		ticket.endWork()
 		reason := exitReason(unwinder())
 		if reason != panicked {
 			j.log(ticket, slog.LevelWarn, "the work called "+reason+", which counts as a failure")

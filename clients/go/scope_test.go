@@ -122,7 +122,7 @@ func TestCloseWaitsABoundedTimeForALeader(t *testing.T) {
 			m.expect("acquire").grant(7, 0)
 			synctest.Wait()
 			closing := spawn(func() (time.Duration, error) { err := m.client.Close(); return m.now(), err })
-			release := m.expect("release")
+			release := m.skipTo("release")
 			m.equal(m.now(), cleanup)
 			time.Sleep(second)
 			release.respond(200, `{"released": true}`)

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"math"
 	"sync"
 	"time"
@@ -25,8 +26,12 @@ type Ticket struct {
 	cancel                         context.CancelCauseFunc
 	validUntil, holdUntil, renewAt time.Duration
 	timer                          *time.Timer
+	cancelRenewal                  context.CancelFunc // nil before the first renewal
+	// The hold ends with the ticket, unless the client closes while the ticket's work is running.
+	hasHoldEnded bool
 
 	// These are for the work of a scoped call.
+	isWorking   bool
 	grace       time.Duration // 0 once the work has been signalled or has ended
 	budgetUntil time.Duration
 	cancelWork  context.CancelCauseFunc
@@ -68,7 +73,11 @@ func (t *Ticket) Context() context.Context { return t.ctx }
 func (t *Ticket) Remaining() time.Duration {
 	t.mutex.Lock()
 	defer t.mutex.Unlock()
-	return t.checkValidity(t.client.transport.now())
+	left := t.checkValidity(t.client.transport.now())
+	if t.ctx.Err() != nil {
+		return 0
+	}
+	return left
 }
 
 // Err returns nil while the lock is held, and then [ErrReleased] or an error that matches [ErrLost].
@@ -127,24 +136,46 @@ func (t *Ticket) release() {
 		t.releaseErr = failure(ErrIndeterminate, err)
 	} else if !*r.Released && (!inDoubt || t.knownLoss() != nil) {
 		t.releaseErr = ErrNotHeld
-		// The ticket has ended, so validUntil no longer changes.
+		// The hold has ended, so validUntil no longer changes.
 		t.wasLostInTime = t.client.transport.now() < t.validUntil
 	}
 }
 
-// end ends the ticket and its work's context, unless it has already ended. The caller holds the mutex.
+// end stops the renewal and ends the ticket, unless that has happened. The caller holds the mutex.
 func (t *Ticket) end(cause error) {
-	if t.ctx.Err() != nil {
+	if t.hasHoldEnded {
 		return
 	}
-	t.cancel(cause)
-	if t.cancelWork != nil {
-		t.cancelWork(cause)
+	t.hasHoldEnded = true
+	if t.isWorking && t.ctx.Err() != nil && errors.Is(cause, ErrLost) {
+		// The ticket and the call keep showing the close, so nothing else reveals this loss.
+		const message = "work that is still running after Close has lost its lock"
+		t.client.transport.log(slog.LevelWarn, message, "key", t.keys[0], "error", cause)
+	}
+	t.invalidate(cause)
+	if t.cancelRenewal != nil {
+		t.cancelRenewal()
 	}
 	if t.timer != nil {
 		t.timer.Stop()
 	}
 	t.client.tickets.remove(t)
+}
+
+// invalidate ends the ticket and its work's context, but not the renewal. The first cause stays. The caller holds
+// the mutex.
+func (t *Ticket) invalidate(cause error) {
+	if t.ctx.Err() != nil {
+		return
+	}
+	t.grace = 0
+	t.cancel(cause)
+	if t.isWorking {
+		t.client.stopping.Store(t, t.keys[0])
+	}
+	if t.cancelWork != nil {
+		t.cancelWork(cause)
+	}
 }
 
 // lose is end for a caller without the mutex.

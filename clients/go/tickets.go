@@ -10,12 +10,13 @@ import (
 // maxTimerLag is how much of [timerMargin] short suspensions of the host may use up.
 const maxTimerLag = 10 * time.Millisecond
 
-// A ticketSet holds a client's live tickets. Timers stop while the host is suspended, so the set compares the two
-// clocks every second, and resets the tickets' timers if the clocks have diverged.
+// A ticketSet holds the tickets whose holds a client renews. Timers stop while the host is suspended, so the set
+// compares the two clocks every second, and resets the tickets' timers if the clocks have diverged.
 type ticketSet struct {
 	mutex    sync.Mutex
 	tickets  map[*Ticket]struct{}
 	hasTimer bool
+	onEmpty  func() // see whenEmpty
 }
 
 // add takes a ticket whose timer is about to be set.
@@ -33,6 +34,23 @@ func (s *ticketSet) remove(t *Ticket) {
 	s.mutex.Lock()
 	defer s.mutex.Unlock()
 	delete(s.tickets, t)
+	if s.onEmpty != nil && len(s.tickets) == 0 {
+		go s.onEmpty() // The caller holds the ticket's mutex.
+		s.onEmpty = nil
+	}
+}
+
+// whenEmpty calls action now if the set is empty, and otherwise once it is. It replaces an earlier action.
+func (s *ticketSet) whenEmpty(action func()) {
+	s.mutex.Lock()
+	isEmpty := len(s.tickets) == 0
+	if !isEmpty {
+		s.onEmpty = action
+	}
+	s.mutex.Unlock()
+	if isEmpty {
+		action()
+	}
 }
 
 // watch continues until the set is empty. origin is the time, on the timers' clock, at which now was 0.
