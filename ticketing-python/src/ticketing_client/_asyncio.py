@@ -396,8 +396,9 @@ class AsyncClient(BaseClient):
     watch.__doc__ = Client.watch.__doc__
 
     async def close(self) -> None:
-        """Stops `with_lock` calls, waits up to 5 s for releases, and closes. Unreleased tickets are left to expire."""
         await _ask(self._engine.driver, self._close(_current_owner(), releases=False))
+
+    close.__doc__ = Client.close.__doc__
 
     async def __aenter__(self) -> AsyncClient:
         return self

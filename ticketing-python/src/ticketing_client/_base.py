@@ -236,6 +236,7 @@ class BaseClient(Handle):
                 broker.close(at, tell)
             else:  # the caller has yet to leave its `with` block
                 broker.close(at)
+                broker.report_running_work(at)
                 tell(None)
 
         return close
@@ -364,13 +365,13 @@ class BaseTicket(Handle):
         hold = self._hold
         if hold.is_entered and not hold.is_released:
             raise RuntimeError(f"the ticket for {self.key!r} is already in a `with` block; tickets are not reentrant")
-        if not self.remaining():
-            self.drop()
-            raise hold.lost_error(self.loss)
         hold.owner = owner
         hold.is_entered = True
         if statement and statement():  # an earlier statement may have been interrupted before it entered
             hold.statement = statement
+        if not self.remaining():  # last, so that a close either prevents the block or sees it
+            self.drop()
+            raise hold.lost_error(self.loss)
 
     def _outlive_block(self) -> None:
         """Keeps the lock after its `with` block, until `drop` is called."""
@@ -384,8 +385,8 @@ class BaseTicket(Handle):
             return False
         if kind is GeneratorExit or self._engine.driver.is_inherited:
             self.drop()  # a finalizer may be closing the generator, and can neither block nor await
-        elif self._hold.doubts:
-            self.drop()  # lets the lease expire
+        elif self._hold.doubts or self._hold.is_kept:
+            self.drop()  # lets the lease expire if in doubt; after a close, an outage must not delay the caller
             if kind is None:
                 self._check_signal()
         else:
@@ -506,7 +507,7 @@ class BaseTicket(Handle):
             log.warning("%s, token %d: release returned %s%s", self.key, self.token, outcome.value, lost)
 
     def __del__(self, is_finalizing: Callable[[], bool] = sys.is_finalizing) -> None:
-        if self._is_given_back or is_finalizing() or self._hold.loss is Loss.CLOSED:
+        if self._is_given_back or is_finalizing():
             return
         hold = self._hold
         was_valid = self.remaining() > 0

@@ -357,7 +357,11 @@ class Client(BaseClient):
         return Watch(self, key, on_stale)
 
     def close(self) -> None:
-        """Stops `with_lock` calls, waits up to 5 s for releases, and closes. Unreleased tickets are left to expire."""
+        """Stops `with_lock` calls and jobs, waits up to 5 s for releases, and closes.
+
+        A scoped call or `with` block that is still running loses its ticket, but its lock renews until it ends, and is
+        then released. Other unreleased tickets are left to expire.
+        """
         self._engine.driver.wait(self._close(_current_owner(), releases=False), None)
 
     def __enter__(self) -> Client:

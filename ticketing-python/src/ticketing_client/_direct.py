@@ -156,7 +156,7 @@ class Direct:
         self._is_supervised = False  # the I/O thread will call `_supervise` within `TIMEOUT`
         self._due_at = -math.inf  # the deadline of the latest exchange, or of the deferred orders
         self._paused_until = -math.inf
-        driver.on_stop = self._idle.clear
+        driver.on_close = self._idle.clear
         driver.before_order = self._complete
         driver.supervise = self._supervise
 

@@ -48,6 +48,7 @@ Question = Callable[[Broker, float, Tell[T]], object]
 
 SETTLE_TIMEOUT = 5.0
 LOG_TIMEOUT = 2.0  # for pending warnings at exit
+LATE_RELEASE_TIMEOUT = 0.5  # at exit, for the release of work that has outlasted the close
 
 _running: set[Driver] = set()
 _logging: dict[Callable[[], None], int] = {}  # the unfinished jobs that log, each with its process id
@@ -69,7 +70,7 @@ class Driver:
         forget_parent()
         self._broker = broker
         self.pid = os.getpid()
-        self.on_stop: Callable[[], None] = lambda: None
+        self.on_close: Callable[[], None] = lambda: None
         self.before_order: Callable[[], None] = lambda: None
         self.supervise: Callable[[float], float] = lambda _: math.inf  # returns when to call it again
         self._orders: deque[Order] = deque()
@@ -118,8 +119,12 @@ class Driver:
         """Orders a background release or cancel. After the exit handler has run, it waits for the result too."""
         self.order(order)
         if self._is_exiting and not (self.is_inherited or sys.is_finalizing() or thread_id() == self._thread):
-            pause_until(self._has_finished, CLOSE_TIMEOUT)
+            pause_until(partial(self._may_exit, now()), CLOSE_TIMEOUT)
             self._is_exiting = self._has_finished()  # an outage delays the exit only once
+
+    def _may_exit(self, waiting_since: float) -> bool:
+        """Returns whether the exit has waited enough. A close has already had its time, so it gets little more."""
+        return self._has_finished() or (self._broker.is_closed and now() >= waiting_since + LATE_RELEASE_TIMEOUT)
 
     def _has_finished(self) -> bool:
         """Returns whether no release, cancel or close is pending."""
@@ -208,7 +213,7 @@ class Driver:
     def _run(self) -> None:
         timeout: float | None = 0
         try:
-            while not self._broker.is_closed:
+            while not self._broker.is_stopped:
                 if is_uwsgi_master() and not self._has_work():
                     self._park([self._wake.fileno()], [], None)
                     timeout = 0
@@ -234,7 +239,7 @@ class Driver:
     def _stop(self) -> None:
         for connection in (*self._sockets.values(), self._wake, self._waker):
             hang_up(connection)
-        self.on_stop()
+        self.on_close()
         self._broker.end(now())
         self._is_over = True
         _running.discard(self)
@@ -258,6 +263,8 @@ class Driver:
         supervise_at = self.supervise(at)
         self._is_obeying = False
         self._broker.handle_timeout(at, current=now())
+        if self._broker.is_closed:
+            self.on_close()
         is_master = is_uwsgi_master()
         if is_master and not self._has_warned and self._has_work() and may_fork_unsafely():
             self._has_warned = True
@@ -355,7 +362,7 @@ class Driver:
     def _shake_hands(self, link: Link, connection: socket.socket, step: Callable[[], None]) -> None:
         def resume(broker: Broker, at: float) -> None:
             self._paused.discard(connection)
-            if self._sockets.get(link) is connection and not broker.is_closed:
+            if self._sockets.get(link) is connection and not broker.is_stopped:
                 broker.handle_data(at, link, b"")
 
         with ForkGuard():
@@ -365,7 +372,7 @@ class Driver:
     def _do(self, action: Action) -> None:
         link = action.link
         if action.do is Do.CONNECT:
-            if not self._broker.is_closed:
+            if not self._broker.is_stopped:
                 self._start_job(partial(self._connect, link, link.session))
             return
         connection = self._sockets.get(link)
@@ -415,8 +422,11 @@ def _end_all() -> None:
     for driver in drivers:
         driver._is_exiting = True
         driver.order(Broker.prepare_exit)
-    pause_until(lambda: all(driver._has_finished() for driver in drivers), CLOSE_TIMEOUT + 1)
-    holds = [hold for driver in drivers for hold in driver._broker.holds.snapshot()]
+    started = now()
+    pause_until(lambda: all(driver._may_exit(started) for driver in drivers), CLOSE_TIMEOUT + 1)
+    # Work that has outlasted a close may hang, and must not delay the exit.
+    brokers = [driver._broker for driver in drivers if not driver._broker.is_closed]
+    holds = [hold for broker in brokers for hold in broker.holds.snapshot() if not hold.is_kept]
     unwind_greenlets([hold.owner for hold in holds if hold.is_entered], CLOSE_TIMEOUT)
     if count := sum(hold.remaining(now()) > 0 for hold in holds):
         log.warning(

@@ -23,7 +23,8 @@ class Hold:
     """A granted lock.
 
     Callers and the I/O thread share it without a mutex: `valid_until` only grows, and `loss`, `is_released`
-    and `is_signalled` are never reset. Only the I/O thread uses `watchers`. Any thread may call `cannot_end`.
+    and `is_signalled` are never reset. Only the I/O thread uses `watchers` and changes `is_kept`. Any thread may call
+    `cannot_end`.
     """
 
     siblings: set[Hold] | None = None  # for a limit above 1, this client's holds of the key
@@ -34,6 +35,8 @@ class Hold:
     uses_reports = False  # a connection with the jobs feature has carried one of its advances
     has_timer_failed = False  # an exception in one of its timers has been logged
     has_result = False  # `Reports` has taken the result of its job
+    is_kept = False  # a close has ended the ticket, but the hold renews until its work releases it (SC-4)
+    is_work_reported = False  # a close has logged that its work is still running
 
     def __init__(
         self, terms: Terms, token: int, valid_until: float, now: float, request_id: bytes = b"", slot: int = 0
@@ -61,7 +64,22 @@ class Hold:
 
     @property
     def is_over(self) -> bool:
-        return (self.is_released or self.loss is not None) and not self.watchers
+        return (self.is_released or self.loss is not None) and not (self.watchers or self.is_kept)
+
+    @property
+    def ends_at(self) -> float:
+        """When the hold ends without another renewal. It differs from `valid_until` only after a close."""
+        return min(self.lease_until, self.max_until)
+
+    @property
+    def expiry(self) -> Loss:
+        """The reason for a loss at `ends_at`."""
+        return Loss.MAX_HOLD if self.lease_until >= self.max_until else Loss.EXPIRED
+
+    @property
+    def has_work(self) -> bool:
+        """Whether a `with` block or scoped call is running."""
+        return self.is_entered and not self.is_released
 
     def cannot_end(self) -> bool:
         """Returns whether the block or scoped call will never release the hold, so that its renewals must stop."""
@@ -76,8 +94,12 @@ class Hold:
         left = self.valid_until - now
         if left > 0:
             return left
-        self.loss = Loss.MAX_HOLD if self.valid_until >= self.max_until else Loss.EXPIRED
+        self.loss = self.expiry
         return 0.0
+
+    def time_to_renew(self, now: float) -> float:
+        """Returns how long an automatic renewal can still save the hold, which may have outlived its ticket."""
+        return max(self.ends_at - now, 0.0) if self.is_kept else self.remaining(now)
 
     def time_to_signal(self, now: float) -> float:
         """Returns how long scoped work may still run. Like an expiry, an observed signal is final."""
@@ -97,10 +119,13 @@ class Hold:
     def extend(self, now: float, until: float) -> None:
         """Applies a confirmed renewal, which revokes neither an expiry nor a signal that was due before it."""
         self.time_to_signal(now)
-        if self.remaining(now):
+        if self.time_to_renew(now):
             self.renewal_error = None
             self.lease_until = max(self.lease_until, until)
-            self.valid_until = min(self.lease_until, self.max_until)
+            # The repeated signal counts from `valid_until`. If that moved after a close, work that has swallowed its
+            # signal would keep the lock for ever (SC-3).
+            if not self.is_kept:
+                self.valid_until = self.ends_at
 
     def refresh_time(self, now: float) -> float:
         """Returns how long to wait for a renewal before the ticket is issued. It is 0 if the grace already fits."""
@@ -123,8 +148,13 @@ class Hold:
         return LockLost(self.key.decode(), self.token, loss, self.renewal_error if loss is Loss.EXPIRED else None)
 
     def lose(self, loss: Loss) -> None:
+        """Ends the ticket. Any loss but a close also ends the renewal of running work."""
+        if loss is not Loss.CLOSED:
+            self.is_kept = False
         if not (self.loss or self.is_released):
             self.loss = loss
+            # A block sets `is_entered` and then reads `loss`, so it either does not start or is seen here.
+            self.is_kept = loss is Loss.CLOSED and self.is_entered and self.is_renewing
         self.notify()
 
     def notify(self) -> Exception | None:

@@ -56,9 +56,11 @@ class Renewals:
                 self._warnings.append(f"retrying the timer of {hold.key.decode()!r} (token {hold.token}): {error!r}")
 
     def _check_hold(self, now: float, hold: Hold) -> None:
-        if not hold.remaining(now):
-            if error := hold.notify():
-                raise error
+        if not hold.remaining(now) and (error := hold.notify()):
+            raise error
+        if not hold.time_to_renew(now):
+            if hold.is_kept:
+                self._lose(hold, hold.expiry)
             return
         if now >= hold.renew_at:
             if hold.cannot_end():
@@ -67,11 +69,18 @@ class Renewals:
                     "leaving the lock; its lease will expire"
                 )
             else:
-                self._start(Renewal(hold, hold.terms.lease, hold.valid_until, None))
+                self._start(Renewal(hold, hold.terms.lease, hold.ends_at, None))
             hold.renew_at = math.inf
-        if hold.watchers and now >= hold.check_at:
-            self._timers.wake(hold.valid_until, hold)
-            hold.check_at = hold.valid_until
+        if (hold.watchers or hold.is_kept) and now >= hold.check_at:
+            self._timers.wake(hold.ends_at, hold)
+            hold.check_at = hold.ends_at
+
+    def _lose(self, hold: Hold, loss: Loss) -> None:
+        if hold.is_kept and hold.has_work:  # the ticket has already ended, so it cannot report this loss
+            self._warnings.append(
+                f"lost {hold.key.decode()!r} (token {hold.token}) after the client closed ({loss.value})"
+            )
+        hold.lose(loss)
 
     def renew(
         self, now: float, hold: Hold, lease: int, tell: Tell[TicketingError | None], limit: float = math.inf
@@ -86,7 +95,7 @@ class Renewals:
         while self.due:
             renewal = next(iter(self.due))
             hold = renewal.hold
-            if not hold.remaining(now):
+            if not (hold.remaining(now) if renewal.tell else hold.time_to_renew(now)):
                 self._finish(now, renewal, None)
                 continue
             used = [sent.link for sent in renewal.copies]
@@ -112,7 +121,7 @@ class Renewals:
             cause = str(self._links.auth_error()) if self._links.is_locked_out else self._links.outage()
             self._finish(now, renewal, Unconfirmed(cause) if cause else Unconfirmed())
         elif now >= renewal.pauses_until:
-            left = renewal.hold.time_to_signal(now) or renewal.hold.remaining(now)
+            left = renewal.hold.time_to_signal(now) or renewal.hold.time_to_renew(now)
             if left:
                 # A short lease would expire before the regular ping detects a dead connection to the leader.
                 # Behind a load balancer, several new connections may lead to the same frozen node.
@@ -127,7 +136,7 @@ class Renewals:
             self.reject(now, renewal, sent, Busy())
             return
         if frame.op == "N":
-            hold.lose(Loss.NOT_HELD)
+            self._lose(hold, Loss.NOT_HELD)
         else:
             hold.extend(now, sent.at + renewal.lease * (1 - DRIFT))
         self._finish(now, renewal, None)
@@ -163,6 +172,7 @@ class Renewals:
             renewal.pauses += 1
 
     def end_all(self, now: float) -> None:
+        """Fails the manual renewals. An automatic one starts again at the next timeout, unless its hold has ended."""
         for renewal in list(self._active):
             self._finish(now, renewal, Unconfirmed("the client is closed"))
 
@@ -186,7 +196,7 @@ class Renewals:
         if not hold.remaining(now):
             self.handle_timeout(now, hold)
             error = hold.lost_error(hold.loss)
-        elif renewal.tell is None:
+        if renewal.tell is None and hold.time_to_renew(now):
             self.schedule(hold)
         tell = renewal.tell
         renewal.tell = None

@@ -167,7 +167,7 @@ class Supervisor(Generic[T]):
         left = hold.time_to_signal(at)
         if hold.loss or hold.is_signalled:
             self._cancel()
-        # Closing the client ends the ticket, but the server keeps the lock for the rest of its validity.
+        # After a close, the rollback has the validity that was left then, although the hold keeps renewing.
         if hold.loss and (hold.loss is not Loss.CLOSED or at >= hold.valid_until):
             self._check_overrun(at)
         # Even after the signal, because the timer keeps the call alive.

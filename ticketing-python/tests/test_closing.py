@@ -1,0 +1,383 @@
+"""Closing a client ends its tickets, but a hold renews until its work has ended, and is then released (SC-4)."""
+
+from __future__ import annotations
+
+import asyncio
+import gc
+import textwrap
+import threading
+import unittest
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, suppress
+from typing import Any, Callable
+from unittest import mock
+
+from support import LEASE, PATIENCE, TERMS, ServerTest, until, warm_up
+from test_extension import Network, Request
+from test_processes import PATCH
+
+from ticketing_client import AsyncClient, AsyncTicket, Client, LockLost, Loss, Released, Ticket, Unrecorded
+from ticketing_client._base import BaseTicket
+from ticketing_client._broker import Broker
+from ticketing_client._holds import Hold
+
+SCOPED: dict[str, Any] = {"wait": PATIENCE, "lease": LEASE}
+RUNNING = r"work under 'k' \(token \d+\) is still running; the lock renews until that work ends"
+
+
+class ClosingNetwork(Network):
+    """Holds a 30 s lease under running work, and starts to close at time 0."""
+
+    def __init__(self, is_scoped: bool = True, is_entered: bool = True, **options: Any) -> None:
+        super().__init__()
+        self.held = self.hold(**options)
+        self.held.terms = self.held.terms._replace(is_scoped=is_scoped)
+        self.held.is_entered = is_entered
+        self.renewed_at: list[float] = []
+        self.closed_at: list[float] = []
+        self.serve = self._confirm_renewal
+        self.close()
+
+    def close(self) -> None:
+        self.broker.close(self.now, lambda _: self.closed_at.append(self.now))
+
+    def _confirm_renewal(self, request: Request) -> None:
+        if request.op == "K":
+            self.renewed_at.append(self.now)
+            self.reply(request, "K")
+        else:
+            self.requests.append(request)
+
+    def step(self) -> None:
+        self.broker.handle_timeout(self.now)
+        self.flush()
+
+
+class SimulatedClose(unittest.TestCase):
+    def test_hold_renews_until_its_work_ends_and_is_then_released(self) -> None:
+        for is_scoped in (True, False):
+            net = ClosingNetwork(is_scoped)
+            net.advance(100)
+            self.assertEqual((len(net.renewed_at), net.closed), (10, []))
+            net.broker.discard(net.now, net.held)
+            net.step()
+            net.reply(net.take("R"), "R")
+            net.step()
+            self.assertEqual((sorted(net.closed), net.broker.releases.expired), (["a", "b"], 0))
+
+    def test_ticket_ends_and_close_returns_without_regard_to_the_renewals(self) -> None:
+        for is_scoped in (True, False):
+            net = ClosingNetwork(is_scoped)
+            valid_until = net.held.valid_until
+            net.advance(4.9)
+            self.assertEqual(net.outcomes, [Loss.CLOSED] if is_scoped else [])
+            net.advance(100)
+            self.assertEqual((net.closed_at, net.outcomes), ([5], [Loss.CLOSED]))
+            self.assertEqual((net.held.remaining(net.now), net.held.valid_until), (0, valid_until))
+
+    def test_second_close_returns_immediately_and_repeats_no_warning(self) -> None:
+        net = ClosingNetwork()
+        net.advance(50)
+        net.close()
+        net.advance(100)
+        self.assertEqual((net.closed_at, len(net.renewed_at), len(net.broker.warnings)), ([5, 50], 10, 1))
+        self.assertRegex(net.broker.warnings[0], RUNNING)
+
+    def test_work_that_ends_during_the_close_causes_no_warning(self) -> None:
+        net = ClosingNetwork()
+        net.broker.discard(net.now, net.held)
+        net.reply(net.take("R"), "R")
+        net.step()
+        self.assertEqual((len(net.closed), list(net.broker.warnings)), (2, []))
+
+    def test_release_that_follows_the_end_of_the_work_is_awaited(self) -> None:
+        net = ClosingNetwork()
+        net.advance(6)
+        net.held.is_released = True
+        net.advance(12)
+        net.broker.discard(net.now, net.held)
+        net.take("R")
+
+    def test_bare_ticket_and_fixed_lease_end_with_the_close(self) -> None:
+        for net in (ClosingNetwork(False, is_entered=False), ClosingNetwork(False, auto_renew=False)):
+            net.advance(5)
+            self.assertEqual(len(net.closed), 2)
+
+    def test_bare_ticket_is_not_renewed_or_released_beside_running_work(self) -> None:
+        net = Network()
+        working = net.hold(7)
+        working.is_entered = True
+        bare = net.hold(8)
+        net.broker.close(net.now)
+        net.advance(6)
+        net.broker.release(net.now, b"k", 8, net.outcomes.append)
+        self.assertEqual((bare.loss, net.outcomes[-1]), (Loss.CLOSED, Released.UNCONFIRMED))
+        net.take("K", after=4)
+
+    def test_renewal_in_flight_survives_the_close(self) -> None:
+        net = Network()
+        net.hold().is_entered = True
+        net.take("K", after=10)
+        net.broker.close(net.now)
+        net.advance(16)
+        net.reply(net.requests[-1], "K")
+        net.serve = lambda request: net.reply(request, "K")
+        net.advance(100)
+        self.assertFalse(net.broker.is_stopped)
+        self.assertEqual(len(net.broker.warnings), 1)
+
+    def test_hold_survives_an_outage_after_the_close(self) -> None:
+        net = ClosingNetwork()
+        net.advance(6)
+        net.frozen = "ab"
+        for link in list(net.broker.links):
+            net.broker.handle_end(net.now, link, "reset")
+        net.advance(15)
+        net.frozen = ""
+        net.advance(100)
+        self.assertGreater(net.renewed_at[-1], 90)
+
+    def test_loss_and_maximum_hold_end_the_renewal_with_a_warning(self) -> None:
+        broken = ClosingNetwork()
+        broken.serve = lambda request: broken.reply(request, "N")
+        silent = ClosingNetwork()
+        silent.serve = lambda _: None
+        for net, end, reason in (
+            (broken, 10, Loss.NOT_HELD),
+            (silent, 30, Loss.EXPIRED),
+            (ClosingNetwork(max_hold=20), 20, Loss.MAX_HOLD),
+            (ClosingNetwork(max_hold=70), 70, Loss.MAX_HOLD),
+        ):
+            net.advance(end - 1)
+            self.assertFalse(net.broker.is_stopped)
+            net.advance(end)
+            net.step()
+            self.assertEqual((net.broker.is_stopped, net.held.loss), (True, Loss.CLOSED))
+            self.assertEqual(net.broker.warnings[-1], f"lost 'k' (token 7) after the client closed ({reason.value})")
+
+    def test_hold_of_a_closed_event_loop_expires(self) -> None:
+        net = ClosingNetwork()
+        net.advance(6)
+        net.held.is_abandoned = lambda: True
+        net.advance(30)
+        self.assertEqual((net.renewed_at, net.broker.is_stopped), ([], True))
+
+    def test_hold_of_a_returned_process_is_not_released(self) -> None:
+        net = ClosingNetwork()
+        net.advance(6)
+        net.held.doubts |= {"a process is running"}
+        net.broker.discard(net.now, net.held)
+        net.step()
+        self.assertEqual((net.requests, net.broker.is_stopped), ([], True))
+
+    def test_exit_handler_leaves_the_hold_renewing(self) -> None:
+        net = ClosingNetwork()
+        net.broker.prepare_exit(net.now)
+        net.advance(100)
+        self.assertEqual(len(net.renewed_at), 10)
+
+    def test_ticket_that_is_entered_as_its_owner_closes_is_not_released(self) -> None:
+        net = Network()
+        hold = net.hold()
+        hold.is_entered = True
+        net.broker.end_tickets(net.now, [hold], releases=True)
+        net.broker.close(net.now)
+        net.take("K", after=10)
+
+
+class Close(ServerTest):
+    """The close does not wait, so all work outlives it."""
+
+    def setUp(self) -> None:
+        super().setUp()
+        self.address = self.serve("--state-dir", str(self.files / "state"))
+        self.other = self.client(self.address)
+        stack = ExitStack()
+        self.addCleanup(stack.close)
+        stack.enter_context(mock.patch("ticketing_client._broker.CLOSE_TIMEOUT", 0))
+        self.log = stack.enter_context(mock.patch("ticketing_client._driver.log"))
+
+    def assert_renews(self, ticket: BaseTicket) -> None:
+        """Brings the next automatic renewal forward, and waits for its confirmation."""
+        hold: Hold = ticket._hold
+
+        def make_due(broker: Broker, at: float) -> None:
+            hold.renew_at = at
+            broker.renewals.handle_timeout(at, hold)
+
+        until(lambda: ticket.loss)
+        before = hold.lease_until
+        ticket._engine.driver.order(make_due)
+        until(lambda: hold.lease_until > before)
+        self.assertEqual((ticket.loss, ticket.remaining()), (Loss.CLOSED, 0))
+        self.assert_held(self.other, "k")
+
+    def assert_ends(self, client: Client | AsyncClient) -> None:
+        until(lambda: client._engine.driver._is_over and not client._engine.driver._jobs)
+        self.assertEqual((bool(self.other.holders("k")), client.given_up), (False, 0))
+        messages = [call.args[1] for call in self.log.warning.call_args_list if "still running" in call.args[1]]
+        self.assertEqual(len(messages), 1, messages)
+        self.assertRegex(messages[0], RUNNING)
+        self.log.reset_mock()
+
+    @staticmethod
+    def forms() -> list[Callable[[Client, Callable[[Ticket], None]], object]]:
+        def block(client: Client, work: Callable[[Ticket], None]) -> None:
+            with client.acquire("k", **TERMS) as ticket:
+                work(ticket)
+
+        def decorated(client: Client, work: Callable[[Ticket], None]) -> None:
+            lock = client.lock("k", **TERMS)
+            lock(lambda: work(lock.ticket))()
+
+        return [
+            block,
+            decorated,
+            lambda client, work: client.with_lock("k", lambda ticket, _: work(ticket), **SCOPED),
+            lambda client, work: client.once("k", 1, lambda ticket, _: work(ticket), **SCOPED),
+        ]
+
+    def test_work_that_polls_its_ticket_keeps_the_lock_after_another_thread_has_closed(self) -> None:
+        has_started = threading.Event()
+
+        def work(ticket: Ticket) -> None:
+            has_started.set()
+            until(lambda: not ticket.remaining())
+            self.assert_renews(ticket)
+
+        for form in self.forms():
+            has_started.clear()
+            with ThreadPoolExecutor() as threads, warm_up(self.client(self.address)) as client:
+                call = threads.submit(form, client, work)
+                self.assertTrue(has_started.wait(PATIENCE))
+            self.assert_failed_by_close(call.exception())
+            self.assert_ends(client)
+
+    def assert_failed_by_close(self, error: BaseException | None) -> None:
+        lost = error.__cause__ if isinstance(error, Unrecorded) else error
+        assert isinstance(lost, LockLost), repr(error)
+        self.assertEqual((lost.reason, lost.__cause__), (Loss.CLOSED, None))
+
+    def test_work_that_closes_its_own_client_keeps_the_lock(self) -> None:
+        def work(ticket: Ticket) -> None:
+            client.close()
+            client.close()
+            self.assert_renews(ticket)
+
+        for form in self.forms():
+            client = self.client(self.address)
+            with self.assertRaises((LockLost, Unrecorded)) as raised:
+                form(client, work)
+            self.assert_failed_by_close(raised.exception)
+            self.assert_ends(client)
+
+    def test_async_work_that_swallows_a_cancellation_keeps_the_lock(self) -> None:
+        async def block(client: AsyncClient, work: Any) -> None:
+            async with client.lock("k", **TERMS) as ticket:
+                await work(ticket)
+
+        async def main(form: Any) -> None:
+            started: asyncio.Future[AsyncTicket] = asyncio.get_running_loop().create_future()
+            may_end = asyncio.Event()
+
+            async def work(ticket: AsyncTicket) -> None:
+                started.set_result(ticket)
+                with suppress(asyncio.CancelledError):
+                    await may_end.wait()
+                await may_end.wait()
+
+            async with AsyncClient(self.address, secret_file=self.secret) as client:
+                call = asyncio.create_task(form(client, work))
+                ticket = await started
+            try:
+                await asyncio.to_thread(self.assert_renews, ticket)
+                self.assertFalse(call.done())
+            finally:
+                may_end.set()
+                await asyncio.wait([call])
+            self.assert_failed_by_close(call.exception())
+            self.assert_ends(client)
+
+        asyncio.run(main(block))
+        asyncio.run(main(lambda client, work: client.with_lock("k", work, **SCOPED)))
+        asyncio.run(main(lambda client, work: client.once("k", 1, work, **SCOPED)))
+
+    def test_renewal_continues_after_a_restart_of_the_server(self) -> None:
+        client = self.client(self.address)
+        with self.assertRaises(LockLost), client.acquire("k", **TERMS) as ticket:
+            client.close()
+            self.server.stop()
+            self.serve("--state-dir", str(self.files / "state"), address=self.address)
+            self.assert_renews(ticket)
+        self.assert_ends(client)
+
+    def test_work_may_release_its_ticket_after_the_close(self) -> None:
+        client = self.client(self.address)
+        with client.acquire("k", **TERMS) as ticket:
+            client.close()
+            until(lambda: ticket.loss)
+            self.assertIs(ticket.release(), Released.RELEASED)
+        self.assert_ends(client)
+
+    def test_collected_ticket_ends_the_renewal_and_releases_nothing(self) -> None:
+        client = self.client(self.address)
+        ticket = client.acquire("k", **TERMS).__enter__()
+        client.close()
+        self.assert_renews(ticket)
+        del ticket
+        until(lambda: gc.collect() >= 0 and client._engine.driver._is_over)
+        self.assert_held(self.other, "k")
+
+    def run_closing(self, program: str, prelude: str = "") -> str:
+        """Runs a program that would outlast the test if its exit waited for as long as a close may."""
+        start = f"""
+            import contextlib, threading
+            from ticketing_client import _broker, _driver
+            _broker.CLOSE_TIMEOUT = 0
+            _driver.CLOSE_TIMEOUT = {LEASE}
+        """
+        return self.run_program(self.address, textwrap.dedent(start) + textwrap.dedent(program), prelude)
+
+    def test_hung_work_does_not_delay_the_exit(self) -> None:
+        program = """
+            started = threading.Event()
+
+            def hang(*_):
+                started.set()
+                while True:
+                    with contextlib.suppress(BaseException):
+                        time.sleep(LEASE)
+
+            key = str(os.getpid())
+            threading.Thread(target=lambda: client.with_lock(key, hang, wait=PATIENCE), daemon=True).start()
+            started.wait()
+            client.close()
+        """
+        for prelude in ("", PATCH):
+            self.assertRegex(self.run_closing(program, prelude), r"\A[^\n]*is still running[^\n]*\n\Z")
+
+    def test_exit_sends_the_release_and_a_forked_child_does_not(self) -> None:
+        program = """
+            _driver.LATE_RELEASE_TIMEOUT = PATIENCE
+            with contextlib.suppress(LockLost), client.acquire("k", **TERMS) as ticket:
+                client.close()
+                until(lambda: ticket.loss)
+                if not os.fork():
+                    sys.exit()
+                assert os.wait()[1] == 0
+                assert Client.from_env().holders("k")
+                client._engine.driver.order(lambda *_: time.sleep(0.1))
+        """
+        self.run_closing(program)
+        self.assertFalse(self.other.holders("k"))
+
+    def test_exit_does_not_wait_out_an_outage_for_the_release(self) -> None:
+        program = f"""
+            from ticketing_client import _releases
+            _releases.BACKGROUND_TIMEOUT = _releases.RELEASE_TIMEOUT = {LEASE}
+            with contextlib.suppress(LockLost), client.acquire("k", **TERMS) as ticket:
+                client.close()
+                until(lambda: ticket.loss)
+                os.kill({self.server.process.pid}, signal.SIGKILL)
+        """
+        self.assertRegex(self.run_closing(program), RUNNING)
