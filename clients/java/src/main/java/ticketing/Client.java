@@ -232,6 +232,9 @@ public final class Client implements AutoCloseable {
      * Ends pending acquires and watches, and waits for cancels and releases that are in flight. Tickets are
      * lost but not released, because their work may still be running. Scoped calls and leaders are
      * interrupted, and get up to 5 s to finish and release their locks.
+     *
+     * <p>Work that takes longer is logged. Although its ticket shows {@link Loss#CLOSED}, its lock renews
+     * until the work returns, and is then released. That does not keep the JVM from exiting.
      */
     @Override
     public void close() {

@@ -15,6 +15,18 @@ final class ExitHook {
         unlessExiting(() -> Runtime.getRuntime().removeShutdownHook(hook));
     }
 
+    /** Returns true once the shutdown hooks have started, which is when the JVM refuses to remove one. */
+    static boolean isJvmExiting() {
+        try {
+            Runtime.getRuntime().removeShutdownHook(Transport.daemon(() -> { }));
+            return false;
+        } catch (IllegalStateException e) {
+            return true;
+        } catch (SecurityException e) {
+            return false;
+        }
+    }
+
     private static void unlessExiting(Runnable change) {
         try {
             change.run();

@@ -4,25 +4,65 @@ package ticketing;
  * The part of a {@link Ticket} that both callers and the {@link Loop} change. They replace it atomically.
  *
  * @param graceMs 0 for a plain ticket, and once the work has ended
+ * @param isWorking true while the work of a scoped call is running
  * @param loss why the ticket has ended, or null after a release
  * @param signal why the work was told to stop, or null; the grace sets it while the ticket is still valid
  */
-record HoldState(long validUntil, long graceMs, boolean hasEnded, Loss loss, Loss signal) {
-    HoldState renewed(long until) {
-        return new HoldState(Math.max(validUntil, until), graceMs, hasEnded, loss, signal);
+record HoldState(Phase phase, long validUntil, long graceMs, boolean isWorking, Loss loss, Loss signal) {
+    /** The phases follow each other in this order. */
+    enum Phase {
+        VALID,
+        /**
+         * A close has ended the ticket under running work. The hold still renews, or the next holder could
+         * start before that work has stopped (SC-4).
+         */
+        CLOSED,
+        ENDED
     }
 
-    HoldState withoutGrace() {
-        return graceMs == 0 ? this : new HoldState(validUntil, 0, hasEnded, loss, signal);
+    static HoldState granted(long validUntil, long graceMs) {
+        return new HoldState(Phase.VALID, validUntil, graceMs, false, null, null);
+    }
+
+    /** Returns whether the ticket has ended, which its hold may outlast. */
+    boolean hasEnded() {
+        return phase != Phase.VALID;
+    }
+
+    boolean isRenewing() {
+        return phase != Phase.ENDED;
+    }
+
+    HoldState renewed(long until) {
+        return new HoldState(phase, Math.max(validUntil, until), graceMs, isWorking, loss, signal);
+    }
+
+    HoldState withWork() {
+        return new HoldState(phase, validUntil, graceMs, true, loss, signal);
+    }
+
+    HoldState withoutWork() {
+        if (!isWorking) {
+            return this;
+        }
+        return new HoldState(hasEnded() ? Phase.ENDED : phase, validUntil, 0, false, loss, signal);
     }
 
     HoldState inGrace() {
-        return new HoldState(validUntil, graceMs, hasEnded, loss, Loss.EXPIRED);
+        return new HoldState(phase, validUntil, graceMs, isWorking, loss, Loss.EXPIRED);
     }
 
-    /** The reason is null for a release. The first signal stays, so that a loss cuts no rollback short. */
+    HoldState closed() {
+        return hasEnded() ? this : enter(isWorking ? Phase.CLOSED : Phase.ENDED, Loss.CLOSED);
+    }
+
+    /** Ends the hold. The reason is null for a release. */
     HoldState ended(Loss reason) {
-        return hasEnded ? this
-                : new HoldState(validUntil, graceMs, true, reason, signal == null ? reason : signal);
+        return isRenewing() ? enter(Phase.ENDED, hasEnded() ? loss : reason) : this;
+    }
+
+    /** The first signal stays, so that a loss cuts no rollback short. */
+    private HoldState enter(Phase next, Loss reason) {
+        return new HoldState(next, validUntil, graceMs, isWorking, reason, signal == null ? reason : signal);
     }
 }

@@ -46,7 +46,7 @@ final class Overrun {
             return;
         }
         interruptAt = Math.min(interruptAt, now + ROLLBACK_TIMEOUT_MS);
-        if (now >= warnAt) {
+        if (now >= warnAt && !ticket.isRenewing()) {
             warnAt = Call.NEVER;
             session.transport.log("lock " + ticket.key() + " is lost, but its interrupted work is still "
                     + "running; from 10 s after the loss, it is interrupted every second");

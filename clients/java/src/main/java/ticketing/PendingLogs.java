@@ -23,15 +23,25 @@ final class PendingLogs {
         };
     }
 
-    /** Waits for a limited time, because the application's handler may block. */
+    /**
+     * Waits for a limited time, because the application's handler may block. An interruption stays pending,
+     * because work that closes its own client is always interrupted.
+     */
     void await() {
         // Unlike a future, a latch runs no task of the caller's fork-join pool.
         var logged = new CountDownLatch(1);
         CompletableFuture.allOf(pending.entries().toArray(CompletableFuture<?>[]::new))
                 .thenRun(logged::countDown);
-        try {
-            logged.await(TIMEOUT_MS, TimeUnit.MILLISECONDS);
-        } catch (InterruptedException e) {
+        long deadline = System.nanoTime() + TimeUnit.MILLISECONDS.toNanos(TIMEOUT_MS);
+        boolean isInterrupted = false;
+        while (logged.getCount() > 0 && deadline - System.nanoTime() > 0) {
+            try {
+                logged.await(deadline - System.nanoTime(), TimeUnit.NANOSECONDS);
+            } catch (InterruptedException e) {
+                isInterrupted = true;
+            }
+        }
+        if (isInterrupted) {
             Thread.currentThread().interrupt();
         }
     }

@@ -8,6 +8,7 @@ import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CompletionException;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.ExecutionException;
+import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.function.Predicate;
 
 /** The state that a client shares with its acquires and tickets. */
@@ -23,6 +24,7 @@ final class Session {
     final ThreadLocal<Map<Object, DistributedLock.Hold>> holds = ThreadLocal.withInitial(HashMap::new);
     private final Registry<Runnable> closeActions = new Registry<>();
     private final Registry<CompletableFuture<?>> pending = new Registry<>();
+    private final AtomicBoolean hasReportedWork = new AtomicBoolean();
     private volatile boolean isClosed;
 
     /** The result of a release, cancel or report. It has a reply if it succeeded, or else a failure. */
@@ -134,6 +136,10 @@ final class Session {
         // The first round waits for the acquires, and the second for the cancels that they started.
         for (int round = 0; round < 2; round++) {
             join(CompletableFuture.allOf(pending.entries().toArray(CompletableFuture<?>[]::new)));
+        }
+        // No work starts after a close, so a later one has nothing new to report.
+        if (!hasReportedWork.getAndSet(true)) {
+            scopes.forEach(Scope::warnIfWorking);
         }
         transport.close();
     }

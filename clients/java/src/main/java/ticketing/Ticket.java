@@ -43,7 +43,8 @@ public final class Ticket implements AutoCloseable {
     private volatile long holdUntil;
     /** The grace does not signal the work before this time. */
     private volatile long budgetUntil;
-    private volatile boolean hasWorkEnded;
+    /** The end of the lease that was confirmed when the client closed. */
+    private volatile long validUntilAtClose = Call.NEVER;
     private volatile Runnable onSignal = () -> { };
     private volatile boolean isSignalSent;
     private volatile Runnable removeOnClose = () -> { };
@@ -61,8 +62,7 @@ public final class Ticket implements AutoCloseable {
         token = grant.token.longValue();
         slot = grant.slot;
         leaseMs = options.leaseSeconds * 1000;
-        var granted = new HoldState(grant.validUntil(), options.graceMs(), false, null, null);
-        state = new AtomicReference<>(granted);
+        state = new AtomicReference<>(HoldState.granted(grant.validUntil(), options.graceMs()));
     }
 
     /** Returns the fencing token, which is unsigned. Pass it to the protected resource with every write. */
@@ -79,10 +79,10 @@ public final class Ticket implements AutoCloseable {
 
     /** Returns how long the lock stays held without another renewal, or zero once the ticket has ended. */
     public Duration remaining() {
-        for (HoldState seen = state.get(); !seen.hasEnded(); seen = state.get()) {
+        for (HoldState seen = state.get(); seen.isRenewing(); seen = state.get()) {
             long left = Math.min(seen.validUntil(), holdUntil) - session.loop.now();
             if (left > 0) {
-                return Duration.ofMillis(left);
+                return seen.hasEnded() ? Duration.ZERO : Duration.ofMillis(left);
             }
             replace(seen, seen.ended(holdUntil <= seen.validUntil() ? Loss.MAX_HOLD : Loss.EXPIRED));
         }
@@ -149,6 +149,20 @@ public final class Ticket implements AutoCloseable {
         onSignal = task;
     }
 
+    /** Makes the hold outlast a close, until {@link #endWork}. */
+    void startWork() {
+        update(HoldState::withWork);
+    }
+
+    boolean isWorking() {
+        return state.get().isWorking();
+    }
+
+    /** Returns whether the hold is still renewed, as it is after a close while the work is running. */
+    boolean isRenewing() {
+        return current().isRenewing();
+    }
+
     /** Returns why work must stop, or must not start. */
     Optional<Loss> signal() {
         while (true) {
@@ -165,13 +179,19 @@ public final class Ticket implements AutoCloseable {
         return state.get().validUntil();
     }
 
-    /** Returns whether work is running without the lock, which lasts for its validity after a close. */
+    /**
+     * Returns whether work has outlived its ticket. After a close, it gets the validity that the ticket had
+     * left. Later renewals do not count, or work that swallows its interruption would never get another.
+     */
     boolean isOutlived() {
-        if (hasWorkEnded) {
+        HoldState seen = current();
+        if (!seen.isWorking()) {
             return false;
         }
-        Loss loss = current().loss();
-        return loss == Loss.CLOSED ? session.loop.now() >= Math.min(validUntil(), holdUntil) : loss != null;
+        if (seen.loss() == Loss.CLOSED) {
+            return session.loop.now() >= Math.min(validUntilAtClose, holdUntil);
+        }
+        return seen.loss() != null;
     }
 
     String key() {
@@ -184,8 +204,7 @@ public final class Ticket implements AutoCloseable {
 
     /** Disarms the grace, and returns why the work that has just ended was signalled. */
     Optional<Loss> endWork() {
-        hasWorkEnded = true;
-        update(HoldState::withoutGrace);
+        update(HoldState::withoutWork);
         return signal();
     }
 
@@ -272,7 +291,7 @@ public final class Ticket implements AutoCloseable {
         session.transport.liveTickets.incrementAndGet();
         timer = session.loop.unscheduled(now, this::tick);
         session.loop.execute(timer, wakeAt -> due < wakeAt);
-        removeOnClose = session.onClose(() -> end(Loss.CLOSED));
+        removeOnClose = session.onClose(() -> update(HoldState::closed));
         if (state.get().hasEnded()) {
             removeOnClose.run();
         }
@@ -320,7 +339,7 @@ public final class Ticket implements AutoCloseable {
         return state.get();
     }
 
-    /** Ends the ticket with a loss, or with null for a release. Returns false if it had already ended. */
+    /** Ends the hold with a loss, or with null for a release. Returns false if the ticket had ended. */
     private boolean end(Loss reason) {
         return !update(seen -> seen.ended(reason)).hasEnded();
     }
@@ -339,11 +358,13 @@ public final class Ticket implements AutoCloseable {
         if (!state.compareAndSet(before, after)) {
             return false;
         }
-        boolean hasJustEnded = !before.hasEnded() && after.hasEnded();
-        if (hasJustEnded) {
-            session.transport.liveTickets.decrementAndGet();
+        if (before.loss() == null && after.loss() == Loss.CLOSED) {
+            validUntilAtClose = after.validUntil();
         }
-        if (hasJustEnded || before.signal() != after.signal()) {
+        if (before.isRenewing() && !after.isRenewing()) {
+            session.transport.removeLiveTicket();
+        }
+        if (before.phase() != after.phase() || before.signal() != after.signal()) {
             act(after);
         }
         return true;
@@ -358,12 +379,14 @@ public final class Ticket implements AutoCloseable {
         }
         if (seen.hasEnded()) {
             removeOnClose.run();
+        }
+        if (!seen.isRenewing()) {
             // Without a loss, a release or a report follows and wakes the loop.
             session.loop.resume(this::stop, wakeAt -> seen.loss() != null);
         }
     }
 
-    /** Stops the calls and the timer of a ticket that has ended. It runs on the loop, like those below. */
+    /** Stops the calls and the timer of a hold that has ended. It runs on the loop, like those below. */
     private void stop() {
         if (renewing != null) {
             renewing.abort();
@@ -387,7 +410,7 @@ public final class Ticket implements AutoCloseable {
         signal();
         HoldState seen = state.get();
         act(seen);
-        if (seen.hasEnded()) {
+        if (!seen.isRenewing()) {
             return;
         }
         if (now >= renewAt && seen.validUntil() - seen.graceMs() < holdUntil) {
@@ -406,7 +429,7 @@ public final class Ticket implements AutoCloseable {
     }
 
     private void renewed(Reply reply) {
-        if (reply == null || remaining().isZero()) {
+        if (reply == null || !isRenewing()) {
             return;
         }
         if (reply.code != null) {
@@ -415,7 +438,7 @@ public final class Ticket implements AutoCloseable {
         }
         // The clock is read first, because a test may advance it as soon as the new validity is visible.
         long earliest = session.loop.now() + Call.MIN_BACKOFF_MS;
-        update(seen -> seen.hasEnded() ? seen : seen.renewed(reply.validUntil()));
+        update(seen -> seen.isRenewing() ? seen.renewed(reply.validUntil()) : seen);
         renewAt = Math.max(validUntil() - leaseMs * 2 / 3, earliest);
     }
 }
