@@ -3,7 +3,6 @@ package ticketing
 import (
 	"cmp"
 	"crypto/tls"
-	"encoding/json"
 	"fmt"
 	"io"
 	"log/slog"
@@ -22,8 +21,8 @@ type Config struct {
 	// name counts as a node. With several entries, a call that reaches a standalone server fails with [ErrInvalid].
 	// The default is http://127.0.0.1:5280, which is invalid if there is a sign of another server.
 	URLs []string
-	// Secret is the shared secret, or a secret from the server's credentials file.
-	Secret Secret
+	// Secret is the shared secret, or a secret from the server's credentials file. Set it with [Secret].
+	Secret SecretValue
 	// SecretFile names a file with the secret. The client reads it again when a server refuses the secret. A relative
 	// path starts at the working directory at the time of [New].
 	SecretFile string
@@ -56,25 +55,6 @@ func ConfigFromEnv() Config {
 
 // splitList returns the entries of a list that is separated by commas or whitespace.
 func splitList(list string) []string { return strings.Fields(strings.ReplaceAll(list, ",", " ")) }
-
-// A Secret is hidden when it is printed, logged or encoded as JSON. Package fmt calls no methods within an
-// unexported field, or when it reports a wrong verb, such as %s for a nested pointer. It then prints the secret.
-type Secret string
-
-func (s Secret) redacted() string {
-	if s == "" {
-		return ""
-	}
-	return "[redacted]"
-}
-
-// Format prints a placeholder.
-func (s Secret) Format(state fmt.State, verb rune) {
-	_, _ = fmt.Fprintf(state, fmt.FormatString(state, verb), s.redacted())
-}
-
-// MarshalJSON encodes a placeholder. Decoding still reads a secret.
-func (s Secret) MarshalJSON() ([]byte, error) { return json.Marshal(s.redacted()) }
 
 func (c Config) baseURLs() ([]string, error) {
 	if len(c.URLs) == 0 {
@@ -129,7 +109,7 @@ func (c Config) tlsConfig() (*tls.Config, string, error) {
 
 func (c Config) readSecret() (string, error) {
 	const maxLength = 4096
-	secret := string(c.Secret)
+	secret := c.Secret.Reveal()
 	if c.SecretFile != "" {
 		if secret != "" {
 			return "", invalid("set either a secret or a secret file, not both")

@@ -169,7 +169,8 @@ func TestCertificateOfAnotherHostGetsNoSecret(t *testing.T) {
 	// The second address of cluster.test refuses connections, which must not hide the cause.
 	for _, host := range []string{"other.test", "cluster.test", "127.0.0.1"} {
 		for _, caFile := range []string{ca, ""} {
-			client := newClient(t, Config{URLs: []string{"https://" + host + ":" + port}, CAFile: caFile, Secret: "hunter2"})
+			config := Config{URLs: []string{"https://" + host + ":" + port}, CAFile: caFile, Secret: Secret("hunter2")}
+			client := newClient(t, config)
 			clients.Add(1)
 			go func() {
 				defer clients.Done()

@@ -34,7 +34,7 @@ func newExpectations(config Config, urls []string) (expectations, error) {
 	if sign := findOtherConfig(); sign != "" {
 		return expectations{}, invalid("%s", refuseDefault(sign))
 	}
-	return expectations{secret: config.Secret != "" || config.SecretFile != ""}, nil
+	return expectations{secret: config.Secret.Reveal() != "" || config.SecretFile != ""}, nil
 }
 
 // findMismatch describes how the header of a response contradicts an expectation, or returns "".

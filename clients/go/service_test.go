@@ -123,7 +123,7 @@ func TestOneEntryOrAClusterIsAccepted(t *testing.T) {
 		"no-secret":             {"/a", "/b"},
 	} {
 		url, _ := serveAs(t, header, 200, stateResult)
-		config := Config{Secret: "secret"}
+		config := Config{Secret: Secret("secret")}
 		for _, prefix := range paths {
 			config.URLs = append(config.URLs, url+prefix)
 		}
@@ -154,7 +154,7 @@ func TestDefaultURLIsRefusedAtAnySignOfAnotherConfiguration(t *testing.T) {
 		expectInvalid(t, err, sign)
 		expectInvalid(t, err, "set TICKETING_URL and use ConfigFromEnv")
 	}
-	accept(Config{Secret: "secret"})
+	accept(Config{Secret: Secret("secret")})
 
 	t.Setenv("TICKETING_URL", defaultURL+",https://locks.example")
 	refuse("TICKETING_URL is set")
