@@ -6,6 +6,7 @@ import ast
 import asyncio
 import contextlib
 import contextvars
+import dis
 import subprocess
 import sys
 import threading
@@ -24,6 +25,7 @@ from test_shared_locks import in_exit_stack, in_generator, in_wrapped_generator
 
 import ticketing_client
 from ticketing_client import Client
+from ticketing_client._statements import WatchedExit
 
 
 class Confinement(unittest.TestCase):
@@ -36,6 +38,20 @@ class Confinement(unittest.TestCase):
         own |= {node.id for node in nodes if isinstance(node, ast.Name) and isinstance(node.ctx, ast.Store)}
         used = {node.attr for node in attributes if node.attr.startswith(("_", "f_")) and not node.attr.endswith("__")}
         self.assertEqual(used - own, {"_replace", "_exit"} - own)  # of `NamedTuple` and `os`, which document them
+
+
+class Statements(unittest.TestCase):
+    def test_a_block_of_any_length_is_recognized(self) -> None:
+        class Manager:
+            def __enter__(self):
+                return self._statement
+
+            __exit__ = WatchedExit(lambda *_: None)
+
+        for length in (1, 300, 40_000):  # a jump over the block needs no, one or two prefixes
+            names = {"manager": Manager()}
+            exec("with manager as statement:\n" + "    x = 1\n" * length, names)
+            self.assertIsNotNone(names["statement"], length)
 
 
 class Runtime(ServerTest):
@@ -64,6 +80,21 @@ class Runtime(ServerTest):
             with lock:
                 self.assertRaises(RuntimeError, contextvars.Context().run, lambda: lock.ticket)
         self.assertEqual(sum("cannot use stack frames" in line for line in logs.output), 1)
+
+    def test_without_bytecode_a_block_still_releases_its_hold(self) -> None:
+        class Code:
+            co_flags = 0
+
+        client = self.client(self.address)
+        for bytecode, offset in ((b"", -1), (b"", 0), (bytes([dis.EXTENDED_ARG, 0]), 0), (None, 0)):
+            frame = SimpleNamespace(f_code=Code(), f_lasti=offset, f_globals={}, f_back=None)
+            if bytecode is not None:
+                frame.f_code.co_code = bytecode
+            with mock.patch("ticketing_client._internals._frame", return_value=frame):
+                for enter in (client.acquire, client.lock):
+                    with enter("k", **TERMS):
+                        self.assert_held(self.other, "k")
+                    self.assertFalse(self.other.holders("k"))
 
     def test_without_work_items_a_pool_job_does_not_release_the_hold_of_another(self) -> None:
         lock = self.client(self.address).lock("k", **TERMS)

@@ -62,9 +62,22 @@ def calling_frame() -> FrameId | None:
 
 
 def is_called_by_with() -> bool:
-    """Returns whether a `with` statement called the caller to look up a method."""
+    """Returns whether a `with` statement called the caller to look up a method.
+
+    A statement that is not recognized counts as an exit stack, whose lock stays held if its exit is skipped. That needs
+    no warning, and an unknown opcode could not be told from any other caller.
+    """
     frame = _frame(2)
-    return frame is not None and frame.f_code.co_code[frame.f_lasti] in _WITH_OPCODES
+    if frame is None:
+        return False
+    try:
+        code = frame.f_code.co_code
+        offset = frame.f_lasti
+        while code[offset] == dis.EXTENDED_ARG:  # before Python 3.11, `f_lasti` stays on an instruction's prefix
+            offset += 2
+    except (AttributeError, IndexError):  # compiled code, such as Nuitka's, has no bytecode
+        return False
+    return code[offset] in _WITH_OPCODES
 
 
 def stack() -> set[FrameId]:
