@@ -208,11 +208,11 @@ class Schedulers(ServerTest):
 
             @app.task
             @client.once("migrate", 1, wait=PATIENCE)
-            def migrate(name=None):
-                return name
+            def migrate():
+                return "a"
 
             with start_worker(app, perform_ping_check=False):
-                results = [migrate.delay(name).get(PATIENCE) for name in "ab"]
+                results = [migrate.delay().get(PATIENCE) for _ in range(2)]
             assert [(it["status"], it["value"]) for it in results] == [("ran", "a"), ("already_done", None)], results
         """
         self.run_program(self.address, program)
@@ -237,13 +237,13 @@ class Schedulers(ServerTest):
             locks = AsyncClient.from_env()
 
             @locks.once_per("report", 3600, wait=PATIENCE)
-            async def report(name=None):
-                return name
+            async def report():
+                return "a"
 
             async def main():
                 scheduler, events = AsyncIOScheduler(), asyncio.Queue()
                 scheduler.add_listener(events.put_nowait, EVENT_JOB_ERROR | EVENT_JOB_EXECUTED)
-                scheduler.add_job("__main__:report", args=["a"], misfire_grace_time=None)
+                scheduler.add_job("__main__:report", misfire_grace_time=None)
                 scheduler.start()
                 assert (await events.get()).retval.value == "a"
 

@@ -10,7 +10,7 @@ from unittest import mock
 
 from support import PATIENCE, TERMS, ServerTest, until, warm_up, warm_up_async
 
-from ticketing_client import AsyncClient, LockLost, Loss, UnsupportedDuration
+from ticketing_client import AsyncClient, LockLost, Loss, Released, Unsupported, UnsupportedDuration
 
 SHORT = {**TERMS, "lease": 3}
 OVER_A_LEASE = 3.5
@@ -88,10 +88,13 @@ class Blocks(ServerTest):
             loss = ticket.wait_lost(PATIENCE)
         self.assertIs(loss, Loss.MAX_HOLD)
 
-    def test_long_wait_needs_explicit_renewal(self) -> None:
-        self.assertRaises(UnsupportedDuration, self.other.lock, "k", min_work_budget=0, wait=256)
-        with self.other.lock("k", min_work_budget=0, wait=256, auto_renew=True):
-            self.assert_held(self.other, "k")
+    def test_long_wait_needs_renewal(self) -> None:
+        terms = {"min_work_budget": 0, "wait": 255.5}
+        self.assertIs(self.other.acquire("k", **terms).release(), Released.RELEASED)
+        self.assertRaises(UnsupportedDuration, self.other.lock, "k", auto_renew=False, **terms)
+        for client in (self.client(self.address, base_protocol=True), self.client(self.serve("--base-protocol"))):
+            self.assertRaisesRegex(Unsupported, "waits above 255 s", client.acquire, "k", **terms)
+            self.assertIs(client.acquire("k", min_work_budget=0, wait=255).release(), Released.RELEASED)
 
     def test_block_of_a_closed_loop_stops_renewing(self) -> None:
         client = AsyncClient(self.address, secret_file=self.secret)

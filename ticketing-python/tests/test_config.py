@@ -25,7 +25,7 @@ class Configuration(ServerTest):
         terms = Terms.check("k", Decimal("0.5"), timedelta(hours=1), timedelta(seconds=1.5), 0, False, auto_renew=True)
         self.assertEqual((terms.budget, terms.wait, terms.lease), (0.5, 3600, 2))
         for wait in (timedelta(hours=1), timedelta(seconds=-5), float("nan"), 10**400):
-            self.assertRaises(UnsupportedDuration, Terms.check, "k", 0, wait, 1, 0, False)
+            self.assertRaises(UnsupportedDuration, Terms.check, "k", 0, wait, 1, 0, False, auto_renew=False)
 
     def test_invalid_arguments_are_named(self) -> None:
         address = self.dead_address()

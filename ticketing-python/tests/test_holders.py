@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import asyncio
 import copy
 import os
 import socket
+import sys
 import unittest
 from functools import partial
 from unittest import mock
@@ -57,6 +59,46 @@ class Decorators(unittest.TestCase):
             AsyncClient("127.0.0.1:1").once_per("k", 60)(remind)
         for function in (lambda self: None, lambda cls, page=1: None, lambda *args, **kwargs: None):
             self.assertIs(self.client.once("k", 1)(function).__wrapped__, function)
+
+    def test_a_call_with_arguments_is_refused(self) -> None:
+        async def remind(customer=None) -> None: ...
+
+        for function in (lambda region="eu": None, lambda *args, **kwargs: None, lambda self, region="eu": None):
+            job = self.client.once("k", 1)(function)
+            for call in (partial(job, self, "us"), partial(job, region="us")):
+                self.assertRaisesRegex(TypeError, "passes arguments.*once\\('k', number, work\\)", call)
+        self.assertRaisesRegex(TypeError, "passes arguments", self.client.once("k", 1)(lambda *args: None), "us")
+        job = AsyncClient("127.0.0.1:1").once_per("k", 60)(remind)
+        self.assertRaisesRegex(TypeError, "passes arguments.*once_per", asyncio.run, job("ada"))
+
+    def test_a_call_may_pass_its_instance_or_class(self) -> None:
+        def job(function):
+            return self.client.once("k", 1)(function)
+
+        class Report:
+            named = job(lambda self: None)
+            of_class = classmethod(job(lambda cls: None))
+            # A wrapper without `functools.wraps` hides the name of the first parameter.
+            hidden = job(lambda *args: None)
+            hidden_of_class = classmethod(job(lambda *args: None))
+            static = staticmethod(job(lambda *args: None))
+
+        class Child(Report): ...
+
+        with mock.patch.object(Client, "_run_once", return_value="ran"):
+            for call in (Child().named, Child.of_class, Child().hidden, Child.hidden_of_class, Child.static):
+                self.assertEqual(call(), "ran")
+            self.assertEqual(job(lambda self: None)(object()), "ran")  # as Celery calls a bound task
+            self.assertEqual(Report.named(self=Child()), "ran")
+            for call in (Child().hidden, Child.hidden_of_class, Child.static):
+                self.assertRaisesRegex(TypeError, "passes arguments", call, Child())
+
+    @unittest.skipIf(sys.version_info < (3, 14), "annotations are evaluated at the definition")
+    def test_annotations_are_not_evaluated(self) -> None:
+        names = {}
+        source = "def total(self: Missing) -> missing.Decimal[int] | None: ..."
+        exec(compile(source, "jobs.py", "exec", dont_inherit=True), names)
+        self.assertIs(self.client.once("k", 1)(names["total"]).__wrapped__, names["total"])
 
     def test_a_second_function_is_refused(self) -> None:
         def define():

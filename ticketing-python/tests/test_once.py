@@ -172,11 +172,11 @@ class Blocking(OnceTest):
     def test_five_hosts_that_start_an_hourly_job_up_to_ten_minutes_late_run_it_once(self) -> None:
         runs = []
         hosts = [self.client(self.address).once_per("k", timedelta(hours=1), **WAIT) for _ in range(5)]
-        jobs = [hourly(lambda hour=None: runs.append(hour)) for hourly in hosts]
+        jobs = [hourly(lambda: runs.append(hour)) for hourly in hosts]
         for hour in (0, 1):
             for job, delay in zip(jobs, (-0.5, 0, 60, 300, 600)):
                 with clock(TEN + hour * 3600 + delay):
-                    self.assertEqual(job(hour).number, TEN + hour * 3600)
+                    self.assertEqual(job().number, TEN + hour * 3600)
         self.assertEqual(runs, [0, 1])
 
     def test_scheduled_time_numbers_a_late_call(self) -> None:
@@ -195,8 +195,8 @@ class Blocking(OnceTest):
 
     def test_decorator_provides_the_ticket(self) -> None:
         job = self.jobs.once("k", 1, **WAIT)
-        result = job(lambda extra=0: job.ticket.token + extra)(extra=1)
-        self.assertEqual(result.value, result.checkpoint.token + 1)
+        result = job(lambda: job.ticket.token)()
+        self.assertEqual(result.value, result.checkpoint.token)
         self.assertRaises(RuntimeError, getattr, job, "ticket")
 
     def test_refusals_come_before_the_work_and_leave_the_key_free(self) -> None:
@@ -264,16 +264,16 @@ class Async(OnceTest):
             hourly = client.once_per("k", 3600, **WAIT)
 
             @hourly
-            async def job(extra=0):
+            async def job():
                 self.assertIs((await client.once("k", 1, fail)).status, ELSEWHERE)
-                return hourly.ticket.token + extra
+                return hourly.ticket.token
 
             results = []
             for at in (TEN, TEN + 600, TEN + 3600):
                 with clock(at):
-                    results.append(await job(1))
+                    results.append(await job())
             self.assertEqual([result.status for result in results], [RAN, DONE, RAN])
-            self.assertEqual(results[2].value, results[2].checkpoint.token + 1)
+            self.assertEqual(results[2].value, results[2].checkpoint.token)
             self.assertRaises(TypeError, hourly, token)
 
         self.check(test)

@@ -660,7 +660,7 @@ class AsyncOnce(BaseOnce[AsyncTicket]):
         """Returns a coroutine function that calls `function` if the job is due, and returns a `OnceResult`."""
         if not inspect.iscoroutinefunction(function):
             raise TypeError("function must be an `async def` without `yield`; use Client for regular functions")
-        self._admit(function)
+        receiver = self._admit(function)
 
         @functools.wraps(function)
         async def job(*args: P.args, **kwargs: P.kwargs) -> OnceResult[T]:
@@ -668,6 +668,7 @@ class AsyncOnce(BaseOnce[AsyncTicket]):
                 with self._providing(ticket):
                     return await function(*args, **kwargs)
 
+            self._admit_call(function, receiver, args, kwargs)
             return await self._client._run_once(self._job, work)
 
         return job

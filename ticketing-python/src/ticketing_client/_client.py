@@ -114,7 +114,7 @@ class Client(BaseClient):
 
         With `expect_next`, a whole number of seconds, the job is overdue unless it succeeds again within that time.
         The other options are `wait`, `lease`, `min_work_budget`, `max_hold`, `grace` and `label`. Without `work`, this
-        returns a decorator for one function that needs no arguments.
+        returns a decorator for one function, whose calls pass no arguments other than `self` or `cls`.
 
         Raises:
             AcquireError: The work did not run, and nothing was recorded.
@@ -216,8 +216,8 @@ class Client(BaseClient):
                 acquires all of them or none.
             min_work_budget: The minimum lease that must remain when the ticket is returned. It should cover the
                 work, expected pauses and the commit.
-            wait: The time limit for the whole acquire, up to 255, or 65,535 with `auto_renew=True`. 0 makes a single
-                attempt without queueing.
+            wait: The time limit for the whole acquire, up to 65,535. 0 makes a single attempt without queueing.
+                Above 255, it needs the extended protocol, and `auto_renew` must not be `False`.
             lease: How long the lock is held unless released or renewed, 1 to 250. On the base protocol, time spent
                 waiting counts against the ticket's validity, so choose `lease > wait + min_work_budget` there.
             response_grace: How long to wait for the server's reply after `wait` expires, up to 10. This lets an
@@ -556,7 +556,7 @@ class Once(BaseOnce[Ticket]):
     def __call__(self, function: Callable[P, T]) -> Callable[P, OnceResult[T]]:
         """Returns a function that calls `function` if the job is due, and returns a `OnceResult`."""
         check_eager("function", function)
-        self._admit(function)
+        receiver = self._admit(function)
 
         @functools.wraps(function)
         def job(*args: P.args, **kwargs: P.kwargs) -> OnceResult[T]:
@@ -564,6 +564,7 @@ class Once(BaseOnce[Ticket]):
                 with self._providing(ticket):
                     return function(*args, **kwargs)
 
+            self._admit_call(function, receiver, args, kwargs)
             return self._client._run_once(self._job, work)
 
         return job

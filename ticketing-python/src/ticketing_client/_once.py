@@ -7,12 +7,14 @@ import enum
 import functools
 import inspect
 import os
+import sys
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
 from dataclasses import asdict, dataclass
 from datetime import datetime, tzinfo
+from types import FunctionType
 from typing import Any, Callable, Generic, NamedTuple, TypedDict, TypeVar
 
 from ._base import BaseTicket, Handle
@@ -372,16 +374,31 @@ def _cause(ticket: BaseTicket, reply: QueryOutcome) -> TicketingError:
     return ticket._hold.work_error() or ticket._hold.lost_error(ticket.loss)
 
 
-def _required_argument(function: Callable[..., object]) -> str | None:
-    """Returns the name of an argument that each call must pass, other than `self` or `cls`."""
+def _parameters(function: Callable[..., object]) -> list[inspect.Parameter]:
+    options: dict[str, Any] = {}
+    if sys.version_info >= (3, 14):  # an annotation may name what is not defined yet, or only for type checkers
+        from annotationlib import Format
+
+        options["annotation_format"] = Format.STRING
     try:
-        parameters = list(inspect.signature(function).parameters.values())
+        return list(inspect.signature(function, **options).parameters.values())
     except ValueError:  # a built-in function may have no signature
-        return None
-    if parameters and parameters[0].name in ("self", "cls"):
-        del parameters[0]
-    named = [each for each in parameters if each.kind not in (each.VAR_POSITIONAL, each.VAR_KEYWORD)]
-    return next((each.name for each in named if each.default is each.empty), None)
+        return []
+
+
+def _is_required(parameter: inspect.Parameter) -> bool:
+    is_variadic = parameter.kind in (parameter.VAR_POSITIONAL, parameter.VAR_KEYWORD)
+    return parameter.default is parameter.empty and not is_variadic
+
+
+def _is_method(function: object, receiver: object) -> bool:
+    """Returns whether a method of `receiver`, or a class method if that is a class, wraps `function`."""
+    owner = receiver if isinstance(receiver, type) else type(receiver)
+    members = [member for base in owner.__mro__ for member in vars(base).values()]
+    if owner is receiver:
+        members = [member.__func__ for member in members if type(member) is classmethod]
+    methods = [member for member in members if type(member) is FunctionType]  # `isinstance` would load a lazy proxy
+    return any(inspect.unwrap(method, stop=lambda inner: inner is function) is function for method in methods)
 
 
 class _Work(NamedTuple):
@@ -412,15 +429,32 @@ class BaseOnce(Handle, Generic[K]):
         self._ticket: ContextVar[K] = ContextVar("ticket")
         self._decorated: _Work | None = None
 
-    def _admit(self, function: Callable[..., object]) -> None:
-        """Refuses a function whose calls may do different work, because one record would stand for all of them."""
+    def _admit(self, function: Callable[..., object]) -> str | None:
+        """Refuses a function whose calls may do different work, because one record would stand for all of them.
+
+        Returns the name of its first parameter, if that is `self` or `cls`.
+        """
         work = _Work.of(function)
-        if argument := _required_argument(function):
-            raise self._refusal(f"{work.name} takes {argument!r}, so only its first call would run")
+        parameters = _parameters(function)
+        receiver = parameters[0].name if parameters and parameters[0].name in ("self", "cls") else None
+        for parameter in parameters:
+            if parameter.name != receiver and _is_required(parameter):
+                raise self._refusal(f"{work.name} takes {parameter.name!r}, so only its first call would run")
         first = self._decorated or work
         if first != work:
             raise self._refusal(f"it decorates both {first.name} and {work.name}, so only one of them would run")
         self._decorated = work
+        return receiver
+
+    def _admit_call(
+        self, function: object, receiver: str | None, args: tuple[object, ...], kwargs: dict[str, object]
+    ) -> None:
+        """Refuses a call of the decorated function that passes anything but `self` or `cls`."""
+        # A wrapper without `functools.wraps` hides the name of a method's first parameter.
+        passes_receiver = bool(args) and (receiver is not None or _is_method(function, args[0]))
+        others = args[1:] if passes_receiver else args
+        if others or kwargs.keys() - {receiver}:
+            raise self._refusal("this call passes arguments, so only the first such call would run")
 
     def _refusal(self, why: str) -> TypeError:
         key = self._job.key

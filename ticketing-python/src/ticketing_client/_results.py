@@ -172,7 +172,7 @@ class Unsupported(AcquireError):
     """The call needs a protocol feature that the servers do not offer. No lock was taken."""
 
     def __init__(self, sharing: bool = False, checkpoints: bool = False, jobs: bool = False) -> None:
-        what = "renewal, labels and key sets need the extended protocol"
+        what = "renewal, labels, key sets and waits above 255 s need the extended protocol"
         if sharing:
             what = "limit, shared, holders and watch need servers that support sharing and watching"
         elif checkpoints:

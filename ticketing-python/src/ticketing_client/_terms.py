@@ -181,7 +181,8 @@ class Terms(NamedTuple):
         if not isinstance(renewable, bool):
             raise wrong_type("renewable", "a bool", renewable)
         limit = _check_limit(limit, shared, len(keys))
-        needs_extension = renewable or auto_renew or bool(label) or len(keys) > 1 or max_hold is not None
+        wait = whole_seconds("wait", wait, 0, MAX_WAIT if auto_renew is False else MAX_RENEWING_WAIT)
+        needs_extension = renewable or auto_renew or label or len(keys) > 1 or max_hold is not None or wait > MAX_WAIT
         if limit > 1:
             features = SHARING
         elif needs_extension:
@@ -190,7 +191,7 @@ class Terms(NamedTuple):
             features = BASE
         terms = cls(
             keys,
-            whole_seconds("wait", wait, 0, MAX_RENEWING_WAIT if auto_renew else MAX_WAIT),
+            wait,
             whole_seconds("lease", lease, 1, MAX_LEASE),
             _exact("min_work_budget", min_work_budget, 0, MAX_LEASE),
             _exact("response_grace", response_grace, 0, MAX_RESPONSE_GRACE),
