@@ -8,6 +8,7 @@ import { type Outcome, RESPONSE_TIMEOUT_MS, type Request, SETTLE_TIMEOUT_MS } fr
 import { absolute } from "./secret.js";
 import { Standby } from "./standby.js";
 import { seconds } from "./time.js";
+import { clearSpareSlots } from "./timer.js";
 import { Transport } from "./transport.js";
 import { settledWithin, Trigger } from "./trigger.js";
 import { Warnings } from "./warnings.js";
@@ -105,6 +106,8 @@ export class Session {
     while (this.#settling.last) await this.#settling.last.value.outcome;
     this.transport.close();
     this.standby.close();
+    // A test runner could report them as leaks.
+    clearSpareSlots();
     this.#warnOfRunningWork();
   }
 

@@ -1,13 +1,21 @@
 import { performance } from "node:perf_hooks";
+import { type Link, List } from "./list.js";
 import { IS_NODE } from "./runtime.js";
 import { areTimersFake } from "./undocumented.js";
 
 /** Timers that are due within this time of each other, as those of a batch are, share a runtime timer. */
 const SLOT_MS = 5;
+/** Enough for the timers of one call, which the next call of a loop then needs again. */
+const MAX_SPARE_SLOTS = 8;
 
 /** The runtime's own functions. Leases run in real time, so an application's fake timers must not stop them. */
 export const platform = { setTimeout, clearTimeout, setImmediate };
 const slots = new Map<number, Slot>();
+/**
+ * The slots whose timers have all been cancelled, oldest first. Starting and clearing runtime timers for each call
+ * would take a fifth of its CPU time.
+ */
+const spares = new List<Slot>();
 let deferred: (() => void)[] = [];
 let isPlatformFake = areTimersFake();
 
@@ -55,11 +63,28 @@ export function polled(): Promise<void> {
   });
 }
 
+export function clearSpareSlots(): void {
+  while (spares.first) spares.first.value.clear();
+}
+
+function hasOnlySpareSlots(): boolean {
+  return spares.size > 0 && spares.size === slots.size;
+}
+
+/** Spare slots must not keep the process running, so they go unless a timer starts in this turn of the event loop. */
+function clearSpareSlotsIfIdle(): void {
+  if (!hasOnlySpareSlots()) return;
+  defer(() => {
+    if (hasOnlySpareSlots()) clearSpareSlots();
+  });
+}
+
 /** The timers that share one runtime timer. */
 class Slot {
   readonly #number: number;
-  readonly #timers: Timer[] = [];
+  #timers: Timer[] = [];
   #pending = 0;
+  #spare?: Link<Slot>;
   #handle?: ReturnType<typeof setTimeout>;
 
   constructor(number: number) {
@@ -85,13 +110,21 @@ class Slot {
   }
 
   add(timer: Timer): void {
+    this.#spare?.remove();
     this.#timers.push(timer);
     this.#pending++;
   }
 
   onCancel(): void {
     this.#pending--;
-    if (this.#pending !== 0) return;
+    if (this.#pending !== 0 || slots.get(this.#number) !== this) return;
+    this.#timers = [];
+    this.#spare = spares.push(this);
+    if (spares.size > MAX_SPARE_SLOTS) spares.first?.value.clear();
+    clearSpareSlotsIfIdle();
+  }
+
+  clear(): void {
     if (this.#close()) platform.clearTimeout.call(undefined, this.#handle);
   }
 
@@ -99,6 +132,7 @@ class Slot {
   #close(): boolean {
     if (slots.get(this.#number) !== this) return false;
     slots.delete(this.#number);
+    this.#spare?.remove();
     return true;
   }
 
@@ -111,6 +145,7 @@ class Slot {
         throwLater(error);
       }
     }
+    clearSpareSlotsIfIdle();
   }
 }
 

@@ -1,6 +1,6 @@
 // Controls the clocks and timers that the client uses.
 import os from "node:os";
-import { platform } from "../dist/cjs/timer.js";
+import { clearSpareSlots, platform } from "../dist/cjs/timer.js";
 
 // A suspension advances the wall clock and the uptime, but not the monotonic clock.
 export const offsets = { wall: 0, uptime: 0 };
@@ -34,6 +34,8 @@ platform.clearTimeout = (timer) => {
 
 /** Stops time for the client, and returns a function that advances it. The mock's cleanup ends the simulation. */
 export function simulateTime(stepMs = 100) {
+  // They are armed in real time.
+  clearSpareSlots();
   // A round start keeps timers from being rounded up to their slot.
   simulation = { time: Math.ceil(monotonic() / 100) * 100, timers: new Set() };
   return async (ms) => {

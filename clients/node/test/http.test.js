@@ -58,7 +58,7 @@ test("only a request in flight keeps the process running", async (t) => {
   server.keepAliveTimeout = 0;
   const script = `const client = new (require("ticketing-client").Client)({ urls: [process.argv[1]] });
     process.exitCode = 1;
-    client.holders("k").then(() => client.holders("k")).then(() => {
+    client.holders("k").then(() => client.holders("k")).then(() => new Promise(setImmediate)).then(() => {
       process.exitCode = process.getActiveResourcesInfo().filter((name) => /TCP|Timeout/.test(name)).length;
     });`;
   const url = `http://127.0.0.1:${server.address().port}/a`;
