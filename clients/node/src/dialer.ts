@@ -33,10 +33,10 @@ export class Dialer {
     let isVerified = false;
     socket.once("secureConnect", () => {
       const isResumed = session !== undefined && socket.isSessionReused();
-      const mismatch = isResumed ? undefined : checkName(node, socket);
-      isVerified = mismatch === undefined;
+      const refusal = isResumed ? undefined : checkPeer(node, socket);
+      isVerified = refusal === undefined;
       if (isVerified) onReady();
-      else socket.destroy(mismatch);
+      else socket.destroy(refusal);
     });
     socket.on("session", (next: Buffer) => {
       if (isVerified) this.#sessions.set(node, next);
@@ -46,7 +46,12 @@ export class Dialer {
   }
 }
 
-/** Bun checks only a `servername`, so for an IP address it would accept any certificate of a trusted CA. */
-function checkName({ hostname }: Node, socket: TLSSocket): Error | undefined {
-  return tls.checkServerIdentity(hostname, socket.getPeerCertificate());
+/**
+ * Returns why a peer must not get the secret. Bun checks only a `servername`, so for an IP address it would accept any
+ * certificate of a trusted CA. It also emits `secureConnect` after some handshakes that have failed.
+ */
+function checkPeer({ hostname }: Node, socket: TLSSocket): Error | undefined {
+  const certificate = socket.getPeerCertificate();
+  if (!socket.authorized || !certificate?.raw) return new Error("the TLS handshake failed");
+  return tls.checkServerIdentity(hostname, certificate);
 }

@@ -87,11 +87,27 @@ describe("TLS", { concurrency: true }, () => {
 
   test("a root CA covers its intermediate CAs", (t) => assertTrusts(t, caFile, fromIssuer));
 
-  const skip = Boolean(process.env.RUNTIME) || !HAS_PARTIAL_CHAINS;
+  const skip = process.env.RUNTIME ? runtime === "bun" : !HAS_PARTIAL_CHAINS;
   test("an intermediate CA needs no root", { skip }, (t) => assertTrusts(t, issuerFile, fromIssuer));
 
   test("an intermediate CA does not cover its sibling", async (t) => {
     await assert.rejects(assertTrusts(t, issuerFile, fromSibling), /cert/i);
+  });
+
+  test("the environment cannot turn the check of the chain off", async (t) => {
+    const { urls, receive } = await start(t, { hosts: ["127.0.0.1"], tls: forAddress });
+    const refused = open(t, { addresses: urls }, { NODE_TLS_REJECT_UNAUTHORIZED: "0" })("acquire", LOCK);
+    const leaked = receive().then(() => assert.fail("the server got a request"));
+    const { detail } = await Promise.race([leaked, refused]);
+    assert.match(detail, /certificate refused/);
+  });
+
+  test("a port without TLS is blamed on the URL, and leaves nothing in doubt", async (t) => {
+    const { urls } = await start(t, { hosts: ["127.0.0.1"] });
+    const addresses = urls.map((url) => url.replace("http", "https"));
+    const { result, detail } = await open(t, { addresses, ca_file: caFile })("acquire", LOCK);
+    assert.equal(result, "unavailable");
+    assert.match(detail, /listen-http/);
   });
 
   test("byte order marks in a CA file are ignored", async (t) => {
