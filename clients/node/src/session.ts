@@ -117,8 +117,7 @@ export class Session {
     while (this.working.first) this.working.first.remove();
     const names = Array.from(keys, (key) => JSON.stringify(key)).join(", ");
     this.transport.warnings.log(
-      `the client has closed, but work is still running under ${names}; ` +
-        "its lock is released only when it returns, so make it stop when its signal aborts",
+      `the client has closed, but work is still running under ${names}; make it stop when its signal aborts`,
     );
   }
 
