@@ -4,15 +4,15 @@ use std::fmt::Display;
 use std::ops::ControlFlow::{self, Break, Continue};
 use std::time::Duration;
 
-use ticketing_proto::client::{LockOptions, Loss};
-use ticketing_proto::limits::MAX_LONG_WAIT;
+use ticketing_proto::client::internal::{Retry, RetryWarning};
+use ticketing_proto::client::{LockOptions, Scope};
 use tracing::warn;
 
-use super::with_lock::{LockError, with_lock_blocking};
+use super::scoped::{self, Ended};
+use super::warnings::Limit;
+use super::with_lock::LockError;
 use super::{Client, Ticket};
-
-/// The pause after an acquire has failed.
-const RETRY_PAUSE: Duration = Duration::from_secs(1);
+use crate::clock;
 
 impl Client {
     /// Runs `lead` whenever this process is the leader for `key`, until it returns. Ignores the wait in `options`.
@@ -21,22 +21,26 @@ impl Client {
     /// again. It also retries [transient](ticketing_proto::client::AcquireError::is_transient) errors. Dropping the future
     /// resigns. Followers can learn the leader's [label](LockOptions::label) from [`watch`](Self::watch).
     ///
+    /// When `lead` returns, fails or is dropped, its [guards](Ticket::guard) show
+    /// [`Loss::Resigned`](ticketing_proto::client::Loss::Resigned). The next leader is elected once they are dropped, but
+    /// this call does not wait for that.
+    ///
     /// `lead` is cloned for each term, which lets a spawned task await this call. Write it as an `async fn`, or as an
     /// async closure that borrows its state. Put state that changes, such as a channel's receiver, in an async mutex.
     ///
     /// # Errors
     /// Returns the error of `lead` if the lock was still held, an acquire's error that a retry would not fix, and
-    /// [`Loss::Closed`] if the client is closed during a term.
+    /// [`Loss::Closed`](ticketing_proto::client::Loss::Closed) if the client is closed during a term.
     pub async fn campaign<T, E: Display>(
         &self,
         key: &str,
         options: &LockOptions,
         lead: impl AsyncFn(&Ticket) -> Result<T, E> + Clone,
     ) -> Result<T, LockError<E>> {
-        let options = options.clone().wait(MAX_LONG_WAIT);
         loop {
+            let scope = Scope::term(clock::now(), key, options);
             // The compiler cannot prove that the future of a borrowed closure is `Send`.
-            let term = self.with_lock(&[key], &options, lead.clone()).await;
+            let term = scoped::run(self, &[key], scope, None, lead.clone()).await;
             match self.end_term(key, term) {
                 Break(result) => return result,
                 Continue(pause) => self.handle.pause(pause).await,
@@ -48,24 +52,17 @@ impl Client {
     fn end_term<T, E: Display>(
         &self,
         key: &str,
-        term: Result<T, LockError<E>>,
+        term: Ended<T, E>,
     ) -> ControlFlow<Result<T, LockError<E>>, Duration> {
-        let Err(error) = &term else { return Break(term) };
-        let warnings = &self.handle.warnings;
-        let (limit, pause) = match error {
-            // Another leader has outlasted the longest wait.
-            LockError::Acquire(error) if error.is_timeout() && error.unreached().is_none() => {
-                return Continue(RETRY_PAUSE);
-            }
-            LockError::Acquire(error) if error.is_transient() => (&warnings.campaign, RETRY_PAUSE),
-            LockError::Acquire(_) | LockError::Work(_) | LockError::Lost { loss: Loss::Closed, .. } => {
-                return Break(term);
-            }
-            LockError::Lost { loss: Loss::MaxHold, .. } => (&warnings.campaign, Duration::ZERO),
-            LockError::Lost { .. } => (&warnings.lost_term, Duration::ZERO),
+        let Some(Retry { pause, warning }) = Retry::after(&term.outcome) else {
+            return Break(term.into_lock_result());
         };
-        if limit.is_due() {
-            warn!(key, %error, "retrying campaign");
+        let limit = warning.map(|warning| match warning {
+            RetryWarning::Retry => &self.handle.warnings.campaign,
+            RetryWarning::LostTerm => &self.handle.warnings.lost_term,
+        });
+        if limit.is_some_and(Limit::is_due) {
+            warn!(key, error = %term.into_lock_error(), "retrying campaign");
         }
         Continue(pause)
     }
@@ -81,9 +78,9 @@ pub async fn campaign_blocking<T, E: Display>(
     options: &LockOptions,
     mut lead: impl FnMut(Ticket) -> Result<T, E>,
 ) -> Result<T, LockError<E>> {
-    let options = options.clone().wait(MAX_LONG_WAIT);
     loop {
-        let term = with_lock_blocking(client, &[key], &options, &mut lead).await;
+        let scope = Scope::term(clock::now(), key, options);
+        let term = scoped::run_blocking(client, &[key], scope, None, &mut lead).await;
         match client.end_term(key, term) {
             Break(result) => return result,
             Continue(pause) => client.handle.pause(pause).await,

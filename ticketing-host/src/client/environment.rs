@@ -24,11 +24,11 @@ const TLS_NAME: &str = "TICKETING_TLS_NAME";
 
 /// The settings from the environment that a builder keeps apart from its explicit ones, which replace them.
 #[derive(Default, Debug)]
-pub struct Inherited {
+pub(super) struct Inherited {
     /// `None` if the builder does not use the environment.
     addresses: Option<Vec<Box<str>>>,
     /// Reads `TICKETING_SECRET_FILE` again.
-    pub secret_loader: Option<SecretLoader>,
+    pub(super) secret_loader: Option<SecretLoader>,
 }
 
 impl Inherited {
@@ -38,7 +38,11 @@ impl Inherited {
     ///
     /// # Errors
     /// Fails if it would supply the default despite a sign of another server.
-    pub fn complete(&self, addresses: &mut Vec<Box<str>>, secret: &Secret) -> Result<bool, ConfigError> {
+    pub(super) fn complete(
+        &self,
+        addresses: &mut Vec<Box<str>>,
+        secret: &Secret,
+    ) -> Result<bool, ConfigError> {
         remove_repeats(addresses);
         let Some(inherited) = &self.addresses else { return Ok(false) };
         if addresses.is_empty() {
@@ -60,7 +64,7 @@ impl Inherited {
 ///
 /// # Errors
 /// See [`ClientBuilder::from_env`](super::ClientBuilder::from_env).
-pub fn config_from_env() -> io::Result<(BrokerConfig, Inherited)> {
+pub(super) fn config_from_env() -> io::Result<(BrokerConfig, Inherited)> {
     let (mut config, secret_loader) = Environment(|name: &str| env::var_os(name)).config()?;
     let addresses = Some(mem::take(&mut config.addresses));
     Ok((config, Inherited { addresses, secret_loader }))

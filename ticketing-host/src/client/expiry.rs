@@ -4,7 +4,7 @@
 //! certificate verifier. Tickets can also outlive it. The leases therefore have their own mutex, and their watchers
 //! a timer thread. The driver fires the same timers, in case that thread cannot start.
 //!
-//! The thread also [probes](super::task) the driver's task.
+//! The thread also [probes](super::task) the driver's task, and calls the [standby](super::standby).
 
 use std::io;
 use std::ops::ControlFlow::{self, Break, Continue};
@@ -13,10 +13,12 @@ use std::task::{Context, Poll, Waker};
 use std::thread::{self, Thread};
 
 use ticketing_proto::client::Loss;
+use ticketing_proto::client::internal::{Notice, TicketId};
 use ticketing_proto::time::Instant;
 
-use super::leases::{Leases, Notice};
-use super::watchers::{TicketId, WatcherId};
+use super::leases::Leases;
+use super::warnings::log_in_background;
+use super::watchers::WatcherId;
 use crate::clock::{self, LONGEST_SLEEP};
 use crate::sync::{Mutex, MutexGuard};
 
@@ -51,9 +53,7 @@ impl Expiry {
     pub(super) fn defer<R>(&self, woken: &mut Vec<Waker>, change: impl FnOnce(&mut Leases) -> R) -> R {
         let leases = &mut self.lock().leases;
         let result = change(leases);
-        if !leases.woken.is_empty() {
-            woken.append(&mut leases.woken);
-        }
+        leases.take_woken(woken);
         result
     }
 
@@ -87,7 +87,7 @@ impl Expiry {
         notice: Notice,
     ) -> io::Result<Poll<Option<Loss>>> {
         self.poll_until(cx, (Some(ticket), number), |leases, now| {
-            let Some(lease) = leases.get(ticket) else { return Break(None) };
+            let Some(lease) = leases.holds.get(ticket) else { return Break(None) };
             match lease.reason(now, notice) {
                 None if lease.is_watchable(notice) => Continue(lease.deadline(notice)),
                 reason => Break(reason),
@@ -121,13 +121,13 @@ impl Expiry {
         Ok(Poll::Pending)
     }
 
-    /// Makes the thread start the driver's next probe, if it has one.
+    /// Makes the thread handle the next timeout of the holds, if they have one.
     ///
     /// # Errors
     /// Fails if the thread cannot start.
-    pub(super) fn arm_probe(self: &Arc<Self>) -> io::Result<()> {
+    pub(super) fn arm(self: &Arc<Self>) -> io::Result<()> {
         let mut state = self.lock();
-        let Some(deadline) = state.leases.probes.next_deadline() else { return Ok(()) };
+        let Some(deadline) = state.leases.holds.poll_timeout() else { return Ok(()) };
         let needs_thread = state.timer.arm(deadline);
         drop(state);
         if needs_thread { self.start_timer() } else { Ok(()) }
@@ -150,10 +150,11 @@ impl Expiry {
             let mut state = self.lock();
             let now = clock::now();
             state.leases.watchers.take_due(now, &mut woken);
-            let driver = state.leases.probes.take_due(now);
-            let next_probe = state.leases.probes.next_deadline();
-            let next = state.leases.watchers.next_deadline().into_iter().chain(next_probe).min();
-            if next.is_none() && woken.is_empty() && has_slept {
+            let warnings = state.leases.holds.handle_timeout(now);
+            state.leases.take_woken(&mut woken);
+            let next_notice = state.leases.watchers.next_deadline();
+            let next = state.leases.holds.poll_timeout().into_iter().chain(next_notice).min();
+            if next.is_none() && woken.is_empty() && warnings.is_empty() && has_slept {
                 state.timer = Timer::Stopped;
                 return;
             }
@@ -163,8 +164,8 @@ impl Expiry {
             state.timer = Timer::Sleeping { thread: thread::current(), until };
             drop(state);
             woken.into_iter().for_each(Waker::wake);
-            if let Some(driver) = driver {
-                driver.probe(now);
+            if !warnings.is_empty() {
+                log_in_background(warnings);
             }
             thread::park_timeout(until.saturating_since(clock::now()));
             has_slept = true;

@@ -3,9 +3,9 @@
 use std::fmt;
 
 use ticketing_proto::client::Loss;
+use ticketing_proto::client::internal::Notice;
 use ticketing_proto::id::Token;
 
-use super::leases::Notice;
 use super::ticket::Ticket;
 
 /// Keeps a lock held for a spawned task or thread. Created by [`Ticket::guard`].
@@ -15,9 +15,8 @@ use super::ticket::Ticket;
 /// dropped fails with [`OnceError::Guarded`](super::OnceError::Guarded). In a job, therefore, join the spawned work, or
 /// drop the guard before you send its result through a channel.
 ///
-/// A guard cannot keep a lock past a loss, the maximum hold or the close of its client. Renewal then stops, and
-/// [`loss`](Self::loss) tells the work to stop. The lease then expires, unless the last guard is dropped first. A closing
-/// client waits 5 s for that.
+/// [`loss`](Self::loss) tells the work to stop. After [`Loss::Closed`] and [`Loss::Resigned`], the lock is still renewed
+/// until the last guard is dropped. After any other loss, including the maximum hold, renewal stops.
 #[must_use = "move the guard into the spawned work, or the lock can be released while that work runs"]
 pub struct LockGuard(Ticket);
 
@@ -25,7 +24,7 @@ impl Ticket {
     /// Returns a guard that keeps the lock even if this ticket, or the call that lent it, is dropped. Move one into each
     /// task or thread that the work spawns.
     pub fn guard(&self) -> LockGuard {
-        self.handle.expiry.update(|leases, _| leases.add_guard(self.id));
+        self.handle.expiry.update(|leases, _| leases.holds.add_guard(self.id));
         LockGuard(self.alias())
     }
 }

@@ -9,10 +9,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ticketing_proto::checkpoint::{Checkpoint, Report};
-use ticketing_proto::client::{
-    AcquireOptions, Broker, BrokerConfig, Cancelled, ConfigError, DEFAULT_MAX_IN_FLIGHT, Failure,
-    LockOptions, Stats,
-};
+use ticketing_proto::client::internal::CLOSE_TIMEOUT;
+use ticketing_proto::client::{AcquireOptions, Broker, Cancelled, ConfigError, Failure, LockOptions, Stats};
 use ticketing_proto::id::{Owner, RequestId, Token};
 use ticketing_proto::key::{InvalidKey, KeyRef};
 use ticketing_proto::label::Label;
@@ -21,19 +19,16 @@ use ticketing_proto::time::Instant;
 use ticketing_proto::tls::ClientTls;
 use ticketing_proto::wire::auth::Secret;
 
-use super::addresses::{Addresses, split_addresses};
 use super::call::Call;
 use super::connect::{Resolver, TcpConnector, blocking_resolver};
 use super::driver::Driver;
-use super::environment::{Inherited, config_from_env};
 use super::key_watch::KeyWatch;
 use super::label;
-use super::reload::SecretLoader;
+use super::settings::Settings;
 use super::shared::{Handle, Shared};
-use super::standby::Standby;
-use super::start::{start, start_extended};
 use super::ticket::{Acquiring, Releasing};
 use super::watch::{ClientClosed, ended, ready};
+use crate::clock;
 use crate::names::look_up;
 use crate::runtime::Runtime;
 
@@ -249,15 +244,21 @@ impl Client {
 
     /// Closes the client and all its clones (`CC-6`).
     ///
-    /// Renewal stops. Outstanding tickets are not released, and stay valid until their leases expire. The work of
-    /// [`with_lock`](Self::with_lock) is stopped, and every [guard](super::LockGuard) shows a loss.
+    /// The work of [`with_lock`](Self::with_lock) is stopped, and every [guard](super::LockGuard) shows a loss. Their
+    /// locks are renewed until that work has ended, and then released. Other tickets are neither renewed nor released,
+    /// and stay valid until their leases expire.
     ///
     /// New acquires are rejected, and pending ones fail with `Closed` or `Indeterminate`. For up to 5 s, the
-    /// client waits for outstanding tickets and keeps sending releases. The future completes when the sockets
-    /// are closed. Dropping it does not cancel the shutdown.
+    /// client waits for outstanding tickets and keeps sending releases. The future then completes, and logs the key of
+    /// any work that is still running. Dropping it does not cancel the shutdown.
     pub fn close(&self) -> impl Future<Output = ()> + Send + use<> {
         self.handle.close();
-        ended(Arc::clone(&self.handle))
+        let end = clock::now() + CLOSE_TIMEOUT;
+        let handle = Arc::clone(&self.handle);
+        async move {
+            ended(Arc::clone(&handle)).await;
+            handle.finish_late_releases(end).await;
+        }
     }
 }
 
@@ -270,37 +271,16 @@ impl fmt::Debug for Client {
 /// Builds a [`Client`] whose background task runs on the runtime `R`.
 #[must_use = "call `build` to create the client"]
 pub struct ClientBuilder<R> {
-    addresses: Vec<Box<str>>,
-    secret: Secret,
-    secret_loader: Option<SecretLoader>,
-    tls: Option<ClientTls>,
-    max_in_flight: usize,
-    first_owner: Owner,
+    settings: Settings,
     resolver: Option<Resolver>,
-    base_protocol: bool,
-    expects_secret: bool,
     has_standby: bool,
-    inherited: Inherited,
     runtime: PhantomData<fn() -> R>,
 }
 
 impl<R: Runtime> ClientBuilder<R> {
     /// Creates a builder with default settings. Add at least one address before building.
     pub fn new() -> Self {
-        Self {
-            addresses: Vec::new(),
-            secret: Secret::default(),
-            secret_loader: None,
-            tls: None,
-            max_in_flight: DEFAULT_MAX_IN_FLIGHT,
-            first_owner: Owner::FIRST,
-            resolver: None,
-            base_protocol: false,
-            expects_secret: false,
-            has_standby: true,
-            inherited: Inherited::default(),
-            runtime: PhantomData,
-        }
+        Self { settings: Settings::default(), resolver: None, has_standby: true, runtime: PhantomData }
     }
 
     /// Creates a builder from the environment variables of the `ticketing` CLI. Reads the files that they name.
@@ -322,8 +302,7 @@ impl<R: Runtime> ClientBuilder<R> {
     /// Fails if a variable is empty or invalid, both variables of the secret are set, a file is unusable, or TLS is
     /// requested without the `tls` feature. The message names the variable, and never shows the secret.
     pub fn from_env() -> io::Result<Self> {
-        let (BrokerConfig { secret, tls, .. }, inherited) = config_from_env()?;
-        Ok(Self { secret, tls, inherited, ..Self::new() })
+        Ok(Self { settings: Settings::from_env()?, ..Self::new() })
     }
 
     /// Adds a server address as `host:port`, or several separated by commas.
@@ -338,7 +317,7 @@ impl<R: Runtime> ClientBuilder<R> {
     /// A single DNS name can stand for all nodes, but failover is slower. On the base protocol, the client
     /// only detects that a connected node has frozen when a request misses its deadline.
     pub fn address(mut self, address: impl Into<Box<str>>) -> Self {
-        self.addresses.extend(split_addresses(&address.into()));
+        self.settings.add_addresses(&address.into());
         self
     }
 
@@ -351,14 +330,14 @@ impl<R: Runtime> ClientBuilder<R> {
     ///
     /// Renewal, labels and key sets are then unavailable, and acquires do not resume after a failover.
     pub const fn base_protocol(mut self, base_protocol: bool) -> Self {
-        self.base_protocol = base_protocol;
+        self.settings.base_protocol = base_protocol;
         self
     }
 
     /// See [`Broker::expect_secret`].
     #[doc(hidden)]
     pub const fn expect_secret(mut self, expects_secret: bool) -> Self {
-        self.expects_secret = expects_secret;
+        self.settings.expects_secret = expects_secret;
         self
     }
 
@@ -373,8 +352,7 @@ impl<R: Runtime> ClientBuilder<R> {
     ///
     /// It replaces the secret [from the environment](Self::from_env), whose file is then never read again.
     pub fn secret(mut self, secret: Secret) -> Self {
-        self.inherited.secret_loader = None;
-        self.secret = secret;
+        self.settings.set_secret(secret);
         self
     }
 
@@ -384,9 +362,8 @@ impl<R: Runtime> ClientBuilder<R> {
     /// # Errors
     /// Fails if the file is unreadable, empty or larger than 4096 bytes.
     pub fn secret_file(mut self, path: impl AsRef<Path>) -> io::Result<Self> {
-        let (secret, loader) = SecretLoader::of_file(path.as_ref())?;
-        self.secret_loader = Some(loader);
-        Ok(self.secret(secret))
+        self.settings.set_secret_file(path.as_ref())?;
+        Ok(self)
     }
 
     /// Sets a function that returns the current secret. The client calls it whenever a server refuses the
@@ -394,22 +371,22 @@ impl<R: Runtime> ClientBuilder<R> {
     ///
     /// The function runs on a separate thread and may block. An error is logged, and the old secret stays.
     pub fn reload_secret(mut self, load: impl Fn() -> io::Result<Secret> + Send + Sync + 'static) -> Self {
-        self.secret_loader = Some(SecretLoader::new(load));
+        self.settings.set_secret_loader(load);
         self
     }
 
     /// Enables TLS on all connections (`TR-2`). Creating a [`ClientTls`] requires the `tls` feature.
     pub fn tls(mut self, tls: ClientTls) -> Self {
-        self.tls = Some(tls);
+        self.settings.config.tls = Some(tls);
         self
     }
 
     /// Limits the acquires in flight across all connections (`CC-5`). Further acquires queue until their
     /// deadlines.
     ///
-    /// Must be at least 1. Defaults to [`DEFAULT_MAX_IN_FLIGHT`].
+    /// Must be at least 1. Defaults to [`DEFAULT_MAX_IN_FLIGHT`](ticketing_proto::client::DEFAULT_MAX_IN_FLIGHT).
     pub const fn max_in_flight(mut self, max_in_flight: usize) -> Self {
-        self.max_in_flight = max_in_flight;
+        self.settings.config.max_in_flight = max_in_flight;
         self
     }
 
@@ -418,7 +395,7 @@ impl<R: Runtime> ClientBuilder<R> {
     /// Owner IDs count up, and acquires fail with `OwnersExhausted` after the largest one (`CO-1`). This
     /// setting exists to test that case.
     pub const fn first_owner(mut self, first_owner: Owner) -> Self {
-        self.first_owner = first_owner;
+        self.settings.config.first_owner = first_owner;
         self
     }
 
@@ -426,7 +403,7 @@ impl<R: Runtime> ClientBuilder<R> {
     ///
     /// The client calls `resolver` with `host:port` for every connection attempt and tries the results in
     /// turn. Each address has 3 s to connect. The whole attempt, including the lookup, is abandoned after 10
-    /// s (`CC-4`). While the runtime is blocked, renewals use the latest results, without a new call.
+    /// s (`CC-4`). While the runtime is blocked, and after a close, renewals use the latest results, without a new call.
     pub fn resolver<L>(mut self, resolver: impl Fn(&str) -> L + Send + Sync + 'static) -> Self
     where
         L: Future<Output = io::Result<Vec<SocketAddr>>> + Send + 'static,
@@ -442,33 +419,13 @@ impl<R: Runtime> ClientBuilder<R> {
     ///
     /// # Panics
     /// With tokio, panics outside a runtime or if the runtime's I/O or time driver is disabled.
-    pub fn build(mut self) -> Result<Client, ConfigError> {
-        let expects_secret = self.inherited.complete(&mut self.addresses, &self.secret)?;
-        let config = BrokerConfig {
-            secret: self.secret,
-            tls: self.tls,
-            max_in_flight: self.max_in_flight,
-            first_owner: self.first_owner,
-            ..BrokerConfig::new(self.addresses.iter().cloned(), 0)
-        };
-        let shared = if self.base_protocol { start(config.clone()) } else { start_extended(config.clone()) }?;
-        if !self.base_protocol {
-            shared.call(|broker, _| broker.excuse_pauses());
-        }
-        if expects_secret || self.expects_secret {
-            shared.call(|broker, _| broker.expect_secret());
-        }
-        if let Some(loader) = self.secret_loader.or(self.inherited.secret_loader) {
-            shared.set_secret_loader(loader);
-        }
-        let has_custom_resolver = self.resolver.is_some();
-        let resolver = self.resolver.unwrap_or_else(|| blocking_resolver(&self.addresses, look_up));
+    pub fn build(self) -> Result<Client, ConfigError> {
+        let (shared, addresses, standby) = self.settings.start(self.resolver.is_some())?;
+        let resolver = self.resolver.unwrap_or_else(|| blocking_resolver(&addresses.texts(), look_up));
         let connector = TcpConnector::<R>(resolver, PhantomData);
-        let addresses = Addresses::new(self.addresses);
-        let driver = Driver::<R, _>::new(Arc::clone(&shared), addresses.clone(), connector).run();
+        let driver = Driver::<R, _>::new(Arc::clone(&shared), addresses, connector).run();
         if self.has_standby {
-            let standby = Standby::new(Arc::clone(&shared), config, addresses, has_custom_resolver);
-            R::spawn(standby.back(Box::pin(driver), R::spawner()));
+            R::spawn(standby.back(Box::pin(driver), R::spawner(), R::give_way));
         } else {
             R::spawn(driver);
         }
@@ -484,12 +441,6 @@ impl<R: Runtime> Default for ClientBuilder<R> {
 
 impl<R> fmt::Debug for ClientBuilder<R> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("ClientBuilder")
-            .field("addresses", &self.addresses)
-            .field("inherited", &self.inherited)
-            .field("secret", &self.secret)
-            .field("tls", &self.tls)
-            .field("max_in_flight", &self.max_in_flight)
-            .finish_non_exhaustive()
+        f.debug_struct("ClientBuilder").field("settings", &self.settings).finish_non_exhaustive()
     }
 }

@@ -6,10 +6,9 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use ticketing_proto::client::Loss;
+use ticketing_proto::client::internal::{Notice, TicketId};
 
-use super::leases::Notice;
 use super::shared::Shared;
-use super::watchers::TicketId;
 
 /// A future that completes when a lock is lost. Created by [`Ticket::watch`](super::Ticket::watch).
 ///

@@ -122,7 +122,7 @@ fn the_last_of_a_ticket_and_its_guard_releases_the_lock() {
         // The client closes only once its ticket has been released.
         driving.join().expect("the thread does not panic");
         dropping.join().expect("the thread does not panic");
-        assert_eq!(shared.expiry.update(|leases, now| leases.count_in_use(now)), 0);
+        assert_eq!(shared.expiry.update(|leases, now| leases.holds.count_stranded(now)), 0);
     });
 }
 
@@ -144,9 +144,9 @@ fn dropping_the_driver_wakes_pending_futures() {
 fn two_tasks(driver: impl Future<Output = ()> + Send + 'static) -> [BoxedTask; 2] {
     let (queue, tasks) = mpsc::channel();
     let spawner = Box::new(move |task| queue.send(task).expect("the receiver is alive"));
-    let first = Owner::first(Box::pin(driver), Some(spawner), Box::new(|_| {}));
+    let first = Owner::first(Box::pin(driver), Some(spawner), Box::new(|| {}));
     for _ in 0..2 {
-        first.probed().upgrade().expect("a task has the driver").probe(crate::clock::now());
+        first.probe().wake();
     }
     [Box::pin(first), tasks.try_recv().expect("a successor is spawned")]
 }

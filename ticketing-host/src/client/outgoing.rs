@@ -169,7 +169,7 @@ mod tests {
             crate::client::internal::start(BrokerConfig::new(["a:1"], 0)).expect("valid configuration");
         let options = AcquireOptions::new(Duration::ZERO);
         let acquire = shared.call(|broker, now| broker.acquire(now, "k", options)).expect("valid options");
-        let watcher = (Some((Token::new(7).expect("not 0"), acquire)), 1);
+        let watcher = (Some((Token::new(7).expect("not 0"), acquire.owner())), 1);
         let deadline = clock::now();
         shared.expiry.update(|leases, _| leases.watchers.insert(watcher, deadline, Waker::noop().clone()));
         let round = |due| shared.exchange(&mut Vec::new(), &mut NoConnections, due, 0, &mut Vec::new()).1;

@@ -1,4 +1,4 @@
-//! A timer that needs no runtime, because any executor can poll a client's futures.
+//! Waits that need no runtime, because any executor can poll a client's futures.
 
 use std::future::poll_fn;
 use std::mem::DropGuard;
@@ -6,25 +6,37 @@ use std::ops::ControlFlow::{Break, Continue};
 use std::task::Poll;
 use std::time::Duration;
 
+use ticketing_proto::client::internal::Holds;
+use ticketing_proto::time::Instant;
+
 use super::shared::Shared;
 use crate::clock;
 
 impl Shared {
     /// Completes after `duration`, or when the client is closed.
     pub(super) async fn pause(&self, duration: Duration) {
-        let end = clock::now() + duration;
+        self.wait_until(clock::now() + duration, Holds::is_closed).await;
+    }
+
+    /// Completes at `end`, or once the standby is sending no release. A program that exits next then leaves no lock to
+    /// expire.
+    pub(super) async fn finish_late_releases(&self, end: Instant) {
+        self.wait_until(end, |holds| !holds.has_late_releases()).await;
+    }
+
+    async fn wait_until(&self, end: Instant, is_over: fn(&Holds) -> bool) {
         let watcher = (None, self.expiry.update(|leases, _| leases.watchers.next_number()));
         let _registration = DropGuard::new(watcher, |watcher| {
             let _waker = self.expiry.update(|leases, _| leases.watchers.remove(watcher));
         });
         poll_fn(|cx| {
             let polled = self.expiry.poll_until(cx, watcher, |leases, now| {
-                if leases.is_closed || end <= now { Break(()) } else { Continue(end) }
+                if is_over(&leases.holds) || end <= now { Break(()) } else { Continue(end) }
             });
-            polled.unwrap_or_else(|_| {
-                self.replace_expiry_thread();
-                Poll::Pending
-            })
+            // Without a thread or a driver, nothing would end the wait.
+            polled.unwrap_or_else(
+                |_| if self.replace_expiry_thread() { Poll::Pending } else { Poll::Ready(()) },
+            )
         })
         .await;
     }

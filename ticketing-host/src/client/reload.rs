@@ -11,7 +11,7 @@ use crate::input::{read_secret, reread_secret};
 
 /// A function that returns the current secret, and may block.
 #[derive(Clone)]
-pub struct SecretLoader(Arc<dyn Fn() -> io::Result<Secret> + Send + Sync>);
+pub(super) struct SecretLoader(Arc<dyn Fn() -> io::Result<Secret> + Send + Sync>);
 
 // Clients and tickets contain a loader, and must stay unwind safe. Its panics never reach their callers.
 impl UnwindSafe for SecretLoader {}
@@ -19,7 +19,7 @@ impl RefUnwindSafe for SecretLoader {}
 
 impl SecretLoader {
     /// Wraps `load`.
-    pub fn new(load: impl Fn() -> io::Result<Secret> + Send + Sync + 'static) -> Self {
+    pub(super) fn new(load: impl Fn() -> io::Result<Secret> + Send + Sync + 'static) -> Self {
         Self(Arc::new(load))
     }
 
@@ -27,7 +27,7 @@ impl SecretLoader {
     ///
     /// # Errors
     /// Fails if the file cannot be read or is empty, with the path in the message.
-    pub fn of_file(path: &Path) -> io::Result<(Secret, Self)> {
+    pub(super) fn of_file(path: &Path) -> io::Result<(Secret, Self)> {
         let secret = read_secret(path).map_err(|error| with_path(path, &error))?;
         Ok((secret, Self::rereading(path)?))
     }

@@ -14,11 +14,11 @@ use std::task::{Context, Poll, Wake, Waker};
 use std::thread::{self, Thread};
 
 use ticketing_proto::checkpoint::Checkpoint;
+use ticketing_proto::client::internal::{CLOSE_TIMEOUT, Notice};
 use ticketing_proto::client::{CallError, Scope, ScopeAction, ScopeInput, ScopeOutcome};
 use ticketing_proto::time::Instant;
 use tracing::warn;
 
-use super::leases::Notice;
 use super::{Client, LossWatch, Ticket};
 use crate::clock;
 
@@ -81,7 +81,7 @@ pub(super) async fn run<T, E>(
     let result = until_signal(watch_signal(ticket), async { work(ticket).await }).await;
     DropGuard::dismiss(unfinished);
     if matches!(result, Ok(None)) {
-        end_work(&call.ticket);
+        call.ticket.end_work();
     }
     call.leave(clock::now(), result).await
 }
@@ -109,7 +109,7 @@ pub(super) async fn run_blocking<T, E>(
             thread::Builder::new().name("ticketing-job".into()).spawn_scoped(threads, report).ok()
         });
         let result = catch_unwind(AssertUnwindSafe(|| Some(work(ticket.alias())))).map_err(Panic::new);
-        end_work(ticket);
+        ticket.end_work();
         ended_at.get_or_init(clock::now);
         reporter.inspect(|reporter| reporter.thread().unpark());
         result
@@ -127,6 +127,9 @@ pub(super) async fn acquire<T, E>(
         match scope.poll_action(clock::now()) {
             Some(ScopeAction::Acquire(options)) => match client.acquire_with(keys, &options).await {
                 Ok(ticket) => {
+                    if scope.is_term() {
+                        ticket.begin_term();
+                    }
                     scope.handle_input(clock::now(), ScopeInput::Acquired(Ok(ticket.token())));
                     return Ok(ticket);
                 }
@@ -227,6 +230,11 @@ impl Scoped<'_> {
         if action == Some(ScopeAction::Release) {
             let released = ticket.release().await;
             scope.handle_input(clock::now(), ScopeInput::Released(released));
+        } else {
+            // If `close` has returned, nothing else would keep the program from exiting before this release.
+            let client = Arc::clone(&**ticket.handle);
+            drop(ticket);
+            client.finish_late_releases(clock::now() + CLOSE_TIMEOUT).await;
         }
         Ended { outcome: outcome(scope.poll_action(clock::now())), result, renewal_error }
     }
@@ -298,11 +306,4 @@ fn poll_until(ended_at: &OnceLock<Instant>, future: impl Future<Output = ()>) {
 /// Returns a future that completes when the work of a scoped call must stop.
 pub fn watch_signal(ticket: &Ticket) -> LossWatch {
     ticket.watch_for(Notice::Signal)
-}
-
-/// Ends the ticket of work that has stopped, if the work was signalled, so that its watchers learn of the loss.
-pub(crate) fn end_work(ticket: &Ticket) {
-    if let Some(reason) = ticket.reason(Notice::Signal) {
-        ticket.lose(reason);
-    }
 }

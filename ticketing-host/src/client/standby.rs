@@ -1,60 +1,57 @@
-//! Renews a client's tickets from a temporary thread, while the runtime does not run the client's driver.
+//! Renews a client's holds from a temporary thread: while the runtime is late, and for work that outlives the close.
 //!
 //! The standby has its own broker and connections, so the driver never waits for its TLS handshakes or lookups. It
-//! sends only renewals. The client's own connections stay silent, so its waiters leave their queues (`XF-5`).
+//! sends only renewals, and the releases that follow a close. While the runtime is blocked, the client's own connections
+//! stay silent, so its waiters leave their queues (`XF-5`). The thread never keeps the process alive.
 //!
 //! The standby never logs, because the blocked thread may hold the lock of the log's output. A refused renewal becomes
 //! an event of the client's broker, which the driver logs when it runs again.
 
-use std::collections::BTreeMap;
 use std::future::ready;
 use std::io;
 use std::marker::PhantomData;
 use std::sync::mpsc::{self, Receiver, SyncSender, TrySendError};
-use std::sync::{Arc, Mutex, PoisonError};
-use std::task::{Context, Waker};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::task::{Context, Wake, Waker};
 use std::time::Duration;
 
-use ticketing_proto::client::{BrokerConfig, CallId, DueRenewal, Event};
-use ticketing_proto::id::Token;
+use ticketing_proto::client::{BrokerConfig, internal};
 
 use super::addresses::Addresses;
 use super::connect::{Resolver, TcpConnector, blocking_resolver};
 use super::driver::Driver;
-use super::probes::LONGEST_INTERVAL;
+use super::expiry::Expiry;
+use super::leases::Backup;
 use super::shared::{Handle, Shared};
 use super::start::start_extended;
 use super::task::Owner;
 use super::transport::{Connecting, Connector};
 use crate::names::{Turns, look_up};
 use crate::runtime::{BoxedTask, Polled, Spawner};
-use crate::{clock, thread};
+use crate::thread;
 
-/// The time between two turns while a renewal is unanswered. It grows by a quarter in each turn without a result.
+/// The time between two turns while a request is unanswered. It grows by a quarter in each turn without a result.
 const SHORTEST_TICK: Duration = Duration::from_millis(5);
 const LONGEST_TICK: Duration = Duration::from_millis(100);
-/// The standby renews a ticket whose work would be stopped within this multiple of the stall so far. A runtime that is
-/// only slow catches up by itself, and standbys would take its CPU.
-const PATIENCE: u32 = 2;
-/// How long the thread outlives the last stall.
-const LINGER: Duration = LONGEST_INTERVAL.saturating_mul(4);
+/// The time between two turns otherwise.
+const IDLE_TICK: Duration = Duration::from_millis(500);
 
 /// What the thread needs to reach the client's servers.
 pub struct Standby {
-    client: Arc<Shared>,
+    /// Weak, because the client owns its standby.
+    client: Weak<Shared>,
     config: BrokerConfig,
     /// Shared with the driver, so that the addresses of its last lookups are known.
     addresses: Addresses,
     resolver: Resolver,
-    /// Tells the latest thread how long the stall has lasted.
-    stalls: Mutex<Option<SyncSender<Duration>>>,
+    /// Tells the thread, if there is one, that a request is due.
+    calls: Mutex<Option<SyncSender<()>>>,
 }
 
 impl Standby {
     /// Prepares the standby of `client`, whose driver uses the same `config` and `addresses`. Starts no thread.
-    #[must_use]
-    pub fn new(
-        client: Arc<Shared>,
+    pub(super) fn new(
+        client: &Arc<Shared>,
         config: BrokerConfig,
         addresses: Addresses,
         has_custom_resolver: bool,
@@ -65,66 +62,68 @@ impl Standby {
         } else {
             blocking_resolver(&config.addresses, look_up)
         };
-        Self { client, config, addresses, resolver, stalls: Mutex::default() }
+        Self { client: Arc::downgrade(client), config, addresses, resolver, calls: Mutex::default() }
     }
 
-    /// Returns the task that polls `driver`. The standby renews whenever that task is woken and then not polled.
+    /// Returns the task that polls `driver`. The standby renews if the runtime is late to run that task.
+    ///
+    /// `give_way` is the runtime's [yield](crate::runtime::Runtime::give_way). A probe is answered only after it,
+    /// because a busy runtime can run its tasks far more often than it polls their sockets.
+    ///
+    /// # Panics
+    /// Panics if the client no longer exists.
     pub fn back(
         self,
         driver: BoxedTask,
         spawner: Option<Spawner>,
+        give_way: fn(&mut Context<'_>),
     ) -> impl Future<Output = ()> + Send + Unpin {
-        let expiry = Arc::clone(&self.client.expiry);
-        let standby = Arc::new(self);
-        let task = Owner::first(driver, spawner, Box::new(move |stall| standby.handle_stall(stall)));
-        expiry.update(|leases, _| leases.probes.driver = task.probed());
+        let client = self.client.upgrade().expect("the driver has the client");
+        let answer = Waker::from(Arc::new(ProbeAnswer(Arc::clone(&client.expiry))));
+        let task =
+            Owner::first(driver, spawner, Box::new(move || give_way(&mut Context::from_waker(&answer))));
+        let backup = Backup { probe: task.probe(), standby: Arc::new(self).into() };
+        client.expiry.update(|leases, _| leases.set_backup(backup));
         task
     }
 
-    /// Makes the thread send the renewals that are due, and starts it if necessary.
-    fn handle_stall(self: &Arc<Self>, stall: Duration) {
-        let mut stalls = self.stalls.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(Ok(()) | Err(TrySendError::Full(_))) = stalls.as_ref().map(|it| it.try_send(stall)) {
-            return;
-        }
-        let (sender, receiver) = mpsc::sync_channel(1);
-        _ = sender.try_send(stall);
-        *stalls = Some(sender);
-        let standby = Arc::clone(self);
-        if let Err(error) = thread::spawn("ticketing-standby", move || standby.run(&receiver)) {
-            self.client.warnings.thread.queue(&error);
-        }
+    fn calls(&self) -> MutexGuard<'_, Option<SyncSender<()>>> {
+        self.calls.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn run(&self, stalls: &Receiver<Duration>) {
-        let mut session: Option<Session> = None;
+    /// Runs until the client has no use for a standby.
+    fn run(&self, client: &Shared, calls: &Receiver<()>) {
+        let mut session = self.connect(client);
+        let mut is_called = true;
         loop {
-            let tick = session.as_ref().filter(|it| !it.renewals.is_empty()).map(|it| it.tick);
-            if let Ok(stall) = stalls.recv_timeout(tick.unwrap_or(LINGER)) {
-                for due in self.client.look(|broker| broker.due_renewals(clock::now(), stall * PATIENCE)) {
-                    session.get_or_insert_with(|| self.connect()).renew(due);
+            session.turn(client, is_called);
+            let is_idle = session.requests.is_idle();
+            if is_idle && !client.expiry.update(|leases, now| leases.holds.wants_standby(now)) {
+                // The mutex keeps a call from arriving between this check and the exit.
+                let mut sender = self.calls();
+                is_called = calls.try_recv().is_ok();
+                if !is_called {
+                    *sender = None;
+                    return;
                 }
-            } else if tick.is_none() {
-                return;
-            }
-            if let Some(session) = &mut session {
-                session.turn(&self.client);
+            } else {
+                is_called = calls.recv_timeout(if is_idle { IDLE_TICK } else { session.tick }).is_ok();
             }
         }
     }
 
-    fn connect(&self) -> Session {
-        let secret = self.client.look(|broker| broker.secret().clone());
+    fn connect(&self, client: &Shared) -> Session {
+        let secret = client.look(|broker| broker.secret().clone());
         let config = BrokerConfig { secret, ..self.config.clone() };
         let shared = start_extended(config).expect("the client has the same configuration");
-        if let Some(loader) = self.client.secret_loader() {
+        if let Some(loader) = client.secret_loader() {
             shared.set_secret_loader(loader.clone());
         }
         shared.register_driver(Waker::noop().clone());
         let connector = Unlogged(TcpConnector(Arc::clone(&self.resolver), PhantomData));
         let driver = Driver::<Polled, _>::new(Arc::clone(&shared), self.addresses.clone(), connector);
         Session {
-            renewals: BTreeMap::new(),
+            requests: internal::Standby::default(),
             tick: SHORTEST_TICK,
             handle: Handle::new(shared),
             driver: Box::pin(driver.run()),
@@ -132,9 +131,37 @@ impl Standby {
     }
 }
 
+impl Wake for Standby {
+    /// Makes the thread send the requests that are due, and starts it if necessary.
+    fn wake(self: Arc<Self>) {
+        // The holds of a forked child are its parent's, whose work still needs them.
+        let Some(client) = self.client.upgrade().filter(|client| !client.is_forked()) else { return };
+        let mut calls = self.calls();
+        if let Some(Ok(()) | Err(TrySendError::Full(()))) = calls.as_ref().map(|it| it.try_send(())) {
+            return;
+        }
+        let (sender, receiver) = mpsc::sync_channel(1);
+        *calls = Some(sender);
+        let standby = Arc::clone(&self);
+        let shared = Arc::clone(&client);
+        if let Err(error) = thread::spawn("ticketing-standby", move || standby.run(&shared, &receiver)) {
+            client.warnings.thread.queue(&error);
+        }
+    }
+}
+
+/// Reports that the runtime has answered a probe.
+struct ProbeAnswer(Arc<Expiry>);
+
+impl Wake for ProbeAnswer {
+    fn wake(self: Arc<Self>) {
+        self.0.update(|leases, now| leases.holds.handle_probe_answer(now));
+    }
+}
+
 /// The standby's own client.
 struct Session {
-    renewals: BTreeMap<Token, (DueRenewal, CallId)>,
+    requests: internal::Standby,
     tick: Duration,
     handle: Handle,
     /// Runs until `handle` is dropped.
@@ -142,42 +169,25 @@ struct Session {
 }
 
 impl Session {
-    /// Starts a renewal, unless the ticket has an unanswered one.
-    fn renew(&mut self, due: DueRenewal) {
-        self.renewals.entry(due.token).or_insert_with(|| {
-            self.tick = SHORTEST_TICK;
-            let call = self
-                .handle
-                .call(|broker, now| broker.renew_by_id(now, &due.key, due.token, due.request, due.lease));
-            (due, call)
+    /// Begins the requests that are due if the standby `is_called`, reads and writes what the sockets allow, and passes
+    /// the results to `client`.
+    fn turn(&mut self, client: &Shared, is_called: bool) {
+        let Self { requests, handle, .. } = self;
+        // No handshake runs under the client's mutex, because only the driver starts one.
+        let mut is_busy = handle.call(|own, _| {
+            client.with_holds(|broker, holds, now| {
+                let has_ended = requests.collect(now, own, broker, holds);
+                has_ended | (is_called && requests.begin(now, own, broker, holds))
+            })
         });
-    }
-
-    /// Reads and writes what the sockets allow, and passes the results to `client`.
-    fn turn(&mut self, client: &Shared) {
-        self.abandon_ended(client);
-        self.tick = LONGEST_TICK.min(self.tick * 5 / 4);
         let cx = &mut Context::from_waker(Waker::noop());
         // The driver yields once between its reads and its writes.
         for _ in 0..2 {
             _ = self.driver.as_mut().poll(cx);
         }
-        self.renewals.retain(|_, (due, call)| {
-            let Some(result) = self.handle.call(|broker, _| broker.claim_renew(*call)) else { return true };
-            client.call(|broker, now| broker.handle_due_renewal(now, due, result));
-            self.tick = SHORTEST_TICK;
-            false
-        });
-    }
-
-    /// Stops repeating the renewals of tickets that have ended, or that the driver has renewed (`XR-5`).
-    fn abandon_ended(&mut self, client: &Shared) {
-        let now = clock::now();
-        let ended: Vec<_> = client
-            .look(|broker| self.renewals.extract_if(.., |_, (due, _)| !broker.is_due(now, due)).collect());
-        for (_, (_, call)) in ended {
-            self.handle.call(|broker, now| broker.abandon(now, Event::RenewEnded(call)));
-        }
+        is_busy |= handle
+            .call(|own, _| client.with_holds(|broker, holds, now| requests.collect(now, own, broker, holds)));
+        self.tick = if is_busy { SHORTEST_TICK } else { LONGEST_TICK.min(self.tick * 5 / 4) };
     }
 }
 

@@ -1,7 +1,7 @@
 //! The task that polls the driver, and what happens if the runtime does not run it.
 //!
-//! While a ticket renews, the expiry thread *probes* the task by waking it. If the task has not run by the next probe,
-//! the [standby](super::standby) renews the tickets.
+//! While a ticket renews, the expiry thread *probes* the task by waking it. If the runtime is late to answer, the
+//! [standby](super::standby) renews the tickets.
 //!
 //! The standby serves no caller. If the runtime has a [spawner](crate::runtime::Runtime::spawner), a new task therefore
 //! also takes the driver over, so that one blocked worker does not stall the calls on the others.
@@ -9,22 +9,19 @@
 use std::mem;
 use std::pin::Pin;
 use std::sync::{Arc, PoisonError, Weak};
-use std::task::{Context, Poll, Waker};
-use std::time::Duration;
-
-use ticketing_proto::time::Instant;
+use std::task::{Context, Poll, Wake, Waker};
 
 use crate::runtime::{BoxedTask, Spawner};
 use crate::sync::{Mutex, MutexGuard};
 
-/// Runs on the expiry thread at each missed probe, with the length of the stall so far. It must not block.
-pub(super) type OnStall = Box<dyn Fn(Duration) + Send + Sync>;
+/// Runs in the task, at the end of its first poll after a probe.
+pub(super) type Answer = Box<dyn Fn() + Send + Sync>;
 
 /// A driver that successive tasks poll.
-pub(super) struct DriverTask {
+struct DriverTask {
     state: Mutex<State>,
     spawner: Option<Spawner>,
-    on_stall: OnStall,
+    answer: Answer,
 }
 
 /// Its mutex is not held during a poll, because the driver runs application code that can block.
@@ -34,8 +31,8 @@ struct State {
     /// The number of the task that owns the driver.
     owner: u64,
     waker: Option<Waker>,
-    /// The time of the first probe since a poll last started or ended.
-    probed_at: Option<Instant>,
+    /// Whether a probe has come since a poll last ended.
+    is_probed: bool,
     /// Whether a successor is waiting for a worker. Another one would only queue up behind it.
     has_successor: bool,
 }
@@ -45,15 +42,13 @@ impl DriverTask {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Wakes the task, or handles a stall if the task has not run since the previous call.
-    pub(super) fn probe(self: Arc<Self>, now: Instant) {
+    /// Wakes the task, or replaces it if it has not run since the previous call.
+    fn probe(self: Arc<Self>) {
         let mut state = self.lock();
-        let stalled_since = state.probed_at;
-        state.probed_at.get_or_insert(now);
+        let is_stalled = mem::replace(&mut state.is_probed, true);
         let waker = state.waker.clone();
         drop(state);
-        if let Some(since) = stalled_since {
-            (self.on_stall)(now.saturating_since(since));
+        if is_stalled {
             self.spawn_successor();
         } else if let Some(waker) = waker {
             waker.wake();
@@ -91,6 +86,17 @@ impl DriverTask {
     }
 }
 
+/// Probes a driver's task, unless the driver has ended.
+struct Probe(Weak<DriverTask>);
+
+impl Wake for Probe {
+    fn wake(self: Arc<Self>) {
+        if let Some(task) = self.0.upgrade() {
+            task.probe();
+        }
+    }
+}
+
 /// Polls the driver until it ends or another task takes it over.
 pub(super) struct Owner {
     task: Arc<DriverTask>,
@@ -98,15 +104,15 @@ pub(super) struct Owner {
 }
 
 impl Owner {
-    pub(super) fn first(driver: BoxedTask, spawner: Option<Spawner>, on_stall: OnStall) -> Self {
+    pub(super) fn first(driver: BoxedTask, spawner: Option<Spawner>, answer: Answer) -> Self {
         let state =
-            State { driver: Some(driver), owner: 0, waker: None, probed_at: None, has_successor: false };
-        Self { task: Arc::new(DriverTask { state: Mutex::new(state), spawner, on_stall }), number: 0 }
+            State { driver: Some(driver), owner: 0, waker: None, is_probed: false, has_successor: false };
+        Self { task: Arc::new(DriverTask { state: Mutex::new(state), spawner, answer }), number: 0 }
     }
 
-    /// Returns the handle through which the expiry thread probes the task.
-    pub(super) fn probed(&self) -> Weak<DriverTask> {
-        Arc::downgrade(&self.task)
+    /// Returns the waker through which the expiry thread probes the task.
+    pub(super) fn probe(&self) -> Waker {
+        Arc::new(Probe(Arc::downgrade(&self.task))).into()
     }
 
     /// Takes the driver and this task's waker, unless another task owns the driver.
@@ -115,7 +121,6 @@ impl Owner {
         if state.owner != self.number {
             return None;
         }
-        state.probed_at = None;
         Some((state.driver.take()?, state.waker.take()))
     }
 }
@@ -132,8 +137,12 @@ impl Future for Owner {
         let mut state = self.task.lock();
         state.driver = Some(driver);
         state.waker = Some(waker);
-        // A probe during the poll has found no waker.
-        state.probed_at = None;
+        // This includes a probe during the poll, which has found no waker.
+        let is_probed = mem::take(&mut state.is_probed);
+        drop(state);
+        if is_probed {
+            (self.task.answer)();
+        }
         Poll::Pending
     }
 }
@@ -157,27 +166,25 @@ mod tests {
     }
 
     #[test]
-    fn only_a_task_that_has_missed_a_probe_is_stalled() {
-        let (report, stalls) = mpsc::channel();
-        let mut task =
-            Owner::first(Box::pin(pending()), None, Box::new(move |stall| report.send(stall).unwrap()));
-        let probed = task.probed();
-        let stall_at = |seconds| {
-            probed.upgrade().unwrap().probe(Instant::from_origin(Duration::from_secs(seconds)));
-            stalls.try_recv().ok().map(|stall| stall.as_secs())
-        };
-        assert_eq!([stall_at(5), stall_at(6), stall_at(7)], [None, Some(1), Some(2)]);
-        assert_eq!(poll(&mut task), Poll::Pending);
-        assert_eq!(stall_at(8), None);
+    fn one_poll_answers_the_probes_before_it() {
+        let (answer, answers) = mpsc::channel();
+        let mut task = Owner::first(Box::pin(pending()), None, Box::new(move || answer.send(()).unwrap()));
+        let probe = task.probe();
+        for (probes, expected) in [(0, 0), (3, 1), (0, 0), (1, 1)] {
+            (0..probes).for_each(|_| probe.wake_by_ref());
+            assert_eq!(answers.try_iter().count(), 0);
+            assert_eq!(poll(&mut task), Poll::Pending);
+            assert_eq!(answers.try_iter().count(), expected);
+        }
     }
 
     #[test]
     fn a_runtime_without_an_idle_worker_queues_only_one_successor() {
         let (queue, tasks) = mpsc::channel();
         let spawner = Box::new(move |task| queue.send(task).unwrap());
-        let mut first = Owner::first(Box::pin(pending()), Some(spawner), Box::new(|_| {}));
-        let probed = first.probed();
-        let probe = |count| (0..count).for_each(|_| probed.upgrade().unwrap().probe(Instant::ORIGIN));
+        let mut first = Owner::first(Box::pin(pending()), Some(spawner), Box::new(|| {}));
+        let waker = first.probe();
+        let probe = |count| (0..count).for_each(|_| waker.wake_by_ref());
         probe(3);
         let mut second = tasks.try_recv().unwrap();
         assert!(tasks.try_recv().is_err());

@@ -8,6 +8,7 @@ use std::task::{Context, Poll, ready};
 use std::time::{Duration, SystemTime};
 
 use ticketing_proto::checkpoint::{Checkpoint, Report};
+use ticketing_proto::client::internal::{Ending, Hold, KeySet, Notice, TicketId};
 use ticketing_proto::client::{
     AcquireError, AcquireId, Broker, CallError, Grant, Issued, Loss, ReleaseError, ReleaseId, Released,
     ScopeInput,
@@ -17,18 +18,16 @@ use ticketing_proto::key::Key;
 use ticketing_proto::time::Instant;
 
 use super::call::Call;
-use super::leases::{Ending, KeySet, Lease, Notice};
 use super::loss::LossWatch;
 use super::shared::Handle;
 use super::wakers::Wait;
-use super::watchers::TicketId;
 use crate::clock;
 
 /// A granted lock, held at least until [`expires_at`](Self::expires_at).
 ///
 /// Call [`release`](Self::release) to release the lock and learn the outcome. Dropping the ticket releases it
 /// in the background (`CR-3`). Dropping does no I/O and never panics, on any thread. If the client's driver has
-/// already stopped, the lock stays held until its lease expires.
+/// already stopped, the lock of a ticket without [guards](Self::guard) stays held until its lease expires.
 ///
 /// A ticket keeps its client's connections open. Bind it to a variable for as long as the work runs:
 /// `let _ = …` and `.is_ok()` drop the ticket immediately, without a compiler warning.
@@ -100,7 +99,7 @@ impl Ticket {
     /// so also use the fencing [`token`](Self::token).
     #[must_use]
     pub fn remaining(&self) -> Duration {
-        self.with_lease(|lease, now| lease.expires_at.saturating_since(now))
+        self.with_hold(|hold, now| hold.expires_at().saturating_since(now))
     }
 
     /// Returns every key of the lock, in ascending order.
@@ -114,7 +113,7 @@ impl Ticket {
     /// After a loss, the instant is in the past.
     #[must_use]
     pub fn expires_at(&self) -> Instant {
-        self.with_lease(|lease, _| lease.expires_at)
+        self.with_hold(|hold, _| hold.expires_at())
     }
 
     /// Returns why the lock was lost, or `None` while the ticket is valid. Loss is final.
@@ -122,14 +121,14 @@ impl Ticket {
     /// The client learns that an operator broke the lock only when it next renews.
     #[must_use]
     pub fn loss(&self) -> Option<Loss> {
-        self.with_lease(Lease::loss)
+        self.with_hold(Hold::loss)
     }
 
     /// Returns why renewals have been refused since the last confirmed one, such as a revoked secret or key
     /// prefix. After [`Loss::Expired`], this is the cause of the expiry.
     #[must_use]
     pub fn renewal_error(&self) -> Option<CallError> {
-        self.with_lease(|lease, _| lease.renewal_error)
+        self.with_hold(|hold, _| hold.renewal_error())
     }
 
     /// Waits until the lock is lost. Race the protected work against this future, which is cancel-safe.
@@ -139,7 +138,7 @@ impl Ticket {
 
     /// Like [`lost`](Self::lost), but does not borrow the ticket, so another task can await it.
     pub fn watch(&self) -> LossWatch {
-        if self.with_lease(|lease, _| lease.deadlines.is_base) {
+        if self.with_hold(|hold, _| hold.is_base()) {
             // The broker counts the loss of a base ticket only on request.
             self.handle.call(|broker, now| broker.watch(now, &self.grant.key, self.grant.token));
         }
@@ -152,16 +151,12 @@ impl Ticket {
 
     /// Returns the reason for `notice`, once it is due.
     pub(super) fn reason(&self, notice: Notice) -> Option<Loss> {
-        self.with_lease(|lease, now| lease.reason(now, notice))
+        self.with_hold(|hold, now| hold.reason(now, notice))
     }
 
     /// Returns the time, and the validity that a scoped call has then.
     pub(super) fn validity(&self) -> (Instant, ScopeInput) {
-        self.with_lease(|lease, now| {
-            let until = lease.expires_at;
-            let loss = lease.loss(until).expect("a lease ends at its expiry");
-            (now, ScopeInput::Validity { signal_at: lease.deadline(Notice::Signal), until, loss })
-        })
+        self.with_hold(|hold, now| (now, hold.validity()))
     }
 
     /// Returns a second handle that does not release the lock when dropped. It must not outlive this ticket,
@@ -178,17 +173,22 @@ impl Ticket {
     }
 
     pub(super) fn has_guards(&self) -> bool {
-        self.with_lease(|lease, _| lease.guards > 0)
+        self.with_hold(|hold, _| hold.has_guards())
     }
 
-    /// Marks the ticket as lost.
-    pub(super) fn lose(&self, reason: Loss) {
-        self.handle.expiry.update(|leases, now| leases.lose(now, self.id, reason));
+    /// Marks the hold as a term of a campaign.
+    pub(super) fn begin_term(&self) {
+        self.handle.expiry.update(|leases, _| leases.holds.begin_term(self.id));
     }
 
-    fn with_lease<R>(&self, read: impl FnOnce(&Lease, Instant) -> R) -> R {
+    /// Ends the ticket of work that has stopped, if the work was signalled.
+    pub(super) fn end_work(&self) {
+        self.handle.expiry.update(|leases, now| leases.holds.end_work(now, self.id));
+    }
+
+    fn with_hold<R>(&self, read: impl FnOnce(&Hold, Instant) -> R) -> R {
         self.handle.expiry.update(|leases, now| {
-            read(leases.get(self.id).expect("a lease is removed only with its ticket"), now)
+            read(leases.holds.get(self.id).expect("a hold is removed only with its ticket"), now)
         })
     }
 
@@ -270,7 +270,7 @@ impl Ticket {
         self.end(Ending::Detach, Broker::detach);
     }
 
-    /// Removes the lease and calls `end` on the broker, atomically. Also returns whether the lock was lost.
+    /// Removes the hold and calls `end` on the broker, atomically. Also returns whether the lock was lost.
     ///
     /// Returns `None` if that is left to the last guard.
     fn end<R>(
@@ -279,20 +279,19 @@ impl Ticket {
         end: impl FnOnce(&mut Broker, Instant, &Key, Token) -> R,
     ) -> Option<(R, bool)> {
         self.is_released = true;
-        self.handle.with_leases(|broker, leases, now| {
-            let was_lost = leases.remove(now, self.id, ending)?;
+        let ended = self.handle.with_holds(|broker, holds, now| {
+            let was_lost = holds.end_ticket(now, self.id, ending)?;
             Some((end(broker, now, &self.grant.key, self.grant.token), was_lost))
-        })
+        });
+        if ended.is_none() {
+            self.handle.arm_expiry();
+        }
+        ended
     }
 
     /// Ends one guard, and with the last one a hold whose ticket has ended.
     pub(super) fn end_guard(&self) {
-        let Grant { key, token, .. } = &self.grant;
-        self.handle.with_leases(|broker, leases, now| match leases.remove_guard(now, self.id) {
-            Some(Ending::Release) => broker.discard(now, key.clone(), *token),
-            Some(Ending::Detach) => _ = broker.detach(now, key, *token),
-            None => {}
-        });
+        self.handle.with_holds(|broker, holds, now| holds.end_guard(now, self.id, broker));
     }
 
     /// Releases the lock. The release starts with this call, even if the future is never polled.
@@ -373,7 +372,7 @@ impl Future for Acquiring {
             slot,
             request,
             handle: Arc::clone(&self.handle),
-            id: (grant.token, id),
+            id: (grant.token, id.owner()),
             grant,
             set: self.set.take(),
             is_released: false,
@@ -412,8 +411,8 @@ enum Release {
 
 impl Releasing {
     pub(super) fn begin(handle: &Arc<Handle>, key: &Key, token: Token) -> Self {
-        let id = handle.with_leases(|broker, leases, now| {
-            leases.release(now, key, token);
+        let id = handle.with_holds(|broker, holds, now| {
+            holds.handle_release(now, key, token);
             broker.release(now, key, token)
         });
         Self { handle: Arc::clone(handle), state: Release::Sent { id, was_lost: false } }

@@ -10,7 +10,7 @@ use ticketing_proto::client::{AcquireId, CallId, Event, ReleaseId};
 const SHRINK_ABOVE: usize = 4096;
 
 /// Returns whether a hash table should shrink, because a burst has passed.
-pub(super) const fn is_sparse(len: usize, capacity: usize) -> bool {
+const fn is_sparse(len: usize, capacity: usize) -> bool {
     capacity > SHRINK_ABOVE && capacity > 8 * len
 }
 

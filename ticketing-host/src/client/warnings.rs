@@ -5,13 +5,33 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
+use ticketing_proto::client::internal::HoldWarning;
 use ticketing_proto::time::Instant;
 use tracing::warn;
 
-use crate::clock;
+use crate::{clock, thread};
 
 /// The minimum time between two warnings of one kind.
 const REPEAT: Duration = Duration::from_secs(60);
+
+/// Logs on a thread of its own, because the blocked work may hold the lock of the log's output. Without a thread, the
+/// warnings are lost.
+pub(super) fn log_in_background(warnings: Vec<HoldWarning>) {
+    _ = thread::spawn("ticketing-warning", move || {
+        for warning in warnings {
+            match warning {
+                HoldWarning::Blocked(key) => warn!(
+                    key = key.as_str(),
+                    "the runtime has been blocked for a whole lease; its locks are still renewed"
+                ),
+                HoldWarning::Resigned(key) => warn!(
+                    key = key.as_str(),
+                    "the term ended a lease ago, but a guard still keeps its lock from the next leader"
+                ),
+            }
+        }
+    });
+}
 
 #[derive(Default, Debug)]
 pub(super) struct Limit(Mutex<Option<Instant>>);

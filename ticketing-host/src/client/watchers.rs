@@ -3,12 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::task::Waker;
 
-use ticketing_proto::client::AcquireId;
-use ticketing_proto::id::Token;
+use ticketing_proto::client::internal::TicketId;
 use ticketing_proto::time::Instant;
-
-/// Identifies a ticket. The token alone does not, because a restarted server can repeat it.
-pub(super) type TicketId = (Token, AcquireId);
 
 /// A ticket, or `None` for a pause, and a number from [`Watchers::next_number`].
 pub(super) type WatcherId = (Option<TicketId>, u64);
@@ -41,9 +37,8 @@ impl Watchers {
         Some(waker)
     }
 
-    /// Moves the wakers that wait for `ticket` to `woken`.
-    pub(super) fn take_ticket(&mut self, ticket: TicketId, woken: &mut Vec<Waker>) {
-        let ticket = Some(ticket);
+    /// Moves the wakers that wait for `ticket`, or those of the pauses, to `woken`.
+    pub(super) fn take_ticket(&mut self, ticket: Option<TicketId>, woken: &mut Vec<Waker>) {
         while !self.wakers.is_empty()
             && let Some((&id, _)) = self.wakers.range((ticket, 0)..=(ticket, u64::MAX)).next()
         {

@@ -37,6 +37,9 @@ impl Client {
     /// thread, [close](Self::close) the client. Followers can learn the leader's [label](LockOptions::label) from
     /// [`watch`](Self::watch).
     ///
+    /// When `lead` returns or panics, its [guards](Ticket::guard) show [`Loss::Resigned`](crate::Loss::Resigned). The
+    /// next leader is elected once they are dropped, but this call does not wait for that.
+    ///
     /// # Errors
     /// Returns the error of `lead` if the lock was still held, an acquire's error that a retry would not fix, and
     /// [`Loss::Closed`](crate::Loss::Closed) if the client is closed during a term.
@@ -57,8 +60,8 @@ pub(super) fn lend<R>(ticket: host::Ticket, work: impl FnOnce(&Ticket, &Stop) ->
 }
 
 /// Tells the work of [`Client::with_lock`] to stop, because the lock is lost, only the
-/// [grace](LockOptions::grace) remains of its validity, or the client is closing. After the grace has started, the
-/// ticket stays valid and renews until the work returns.
+/// [grace](LockOptions::grace) remains of its validity, or the client is closing. In the last two cases, the lock is
+/// renewed until the work returns.
 ///
 /// It is also set when the work has ended, before the release, so a clone can stop the threads that the work leaves
 /// behind.

@@ -21,8 +21,6 @@ mod offers;
 mod sharing;
 mod standby;
 
-pub use standby::DueRenewal;
-
 /// A sans-IO client that manages all connections and pending requests.
 ///
 /// The caller supplies time, socket input and requests, and polls for events and output. See the [module

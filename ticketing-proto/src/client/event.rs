@@ -17,7 +17,7 @@ impl AcquireId {
 }
 
 /// Identifies a ticket. The token alone does not, because a restarted server may repeat one.
-pub(super) type TicketId = (Token, Owner);
+pub type TicketId = (Token, Owner);
 
 /// Identifies a release until its result is claimed.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]

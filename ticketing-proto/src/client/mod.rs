@@ -113,6 +113,8 @@ mod deadlines;
 mod error;
 mod event;
 mod frame_id;
+#[doc(hidden)]
+pub mod internal;
 mod lanes;
 mod link;
 mod links;
@@ -130,7 +132,7 @@ mod ticket_map;
 mod tickets;
 mod timers;
 
-pub use broker::{Broker, DueRenewal};
+pub use broker::Broker;
 pub use config::{AcquireOptions, BrokerConfig, ConfigError, DEFAULT_MAX_IN_FLIGHT, MAX_RESPONSE_GRACE};
 #[doc(hidden)]
 pub use deadlines::Deadlines;

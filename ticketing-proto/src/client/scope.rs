@@ -113,6 +113,7 @@ pub struct Scope {
     wait_ends_at: Instant,
     /// `None` if there is nothing to record.
     job: Option<Job>,
+    is_term: bool,
     step: Step,
     /// Whether the step's request has been returned, and is unanswered.
     is_waiting: bool,

@@ -25,7 +25,7 @@ use crate::wire::{Reason, Reply, Request};
 mod extended;
 
 /// How long a closing client sends releases (`CC-6`).
-const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
+pub const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Debug)]
 pub(super) struct BrokerState {

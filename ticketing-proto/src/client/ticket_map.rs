@@ -53,14 +53,14 @@ impl<T> TicketMap<T> {
         &mut self.table.insert_unique(hash(id), (id, ticket), |(id, _)| hash(*id)).into_mut().1
     }
 
-    pub(super) fn remove(&mut self, id: &TicketId) {
+    pub(super) fn remove(&mut self, id: &TicketId) -> Option<T> {
         let hash = |(token, _): TicketId| self.hasher.hash_one(token);
         if is_sparse(self.table.len(), self.table.capacity()) {
             self.table.shrink_to(2 * self.table.len(), |(id, _)| hash(*id));
         }
-        if let Ok(entry) = self.table.find_entry(hash(*id), |(other, _)| other == id) {
-            entry.remove();
-        }
+        let entry = self.table.find_entry(hash(*id), |(other, _)| other == id).ok()?;
+        let ((_, ticket), _) = entry.remove();
+        Some(ticket)
     }
 
     /// Returns the tickets that match, in ascending order.

@@ -2,9 +2,9 @@
 
 use std::cell::RefCell;
 use std::future::pending;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, mpsc};
 use std::time::Duration;
-use std::{assert_matches, io, thread};
+use std::{assert_matches, env, io, thread};
 
 use ticketing_host::client::{LockError, Ticket};
 use ticketing_host::server::StateStore;
@@ -18,12 +18,16 @@ use ticketing_testkit::peer::soon;
 use ticketing_testkit::scoped::{connect, options};
 use ticketing_testkit::server::{Running, config};
 
+use super::environment::{IS_CHILD, run_with};
+use super::standby::log_the_client;
+
 on_each_adapter! {
     async
     a_candidate_outlasts_its_wait_and_a_loss,
     a_candidate_outlasts_a_storage_failure,
     the_leaders_error_and_invalid_options_end_the_campaign,
     closing_ends_the_campaign,
+    the_guards_of_a_leader_that_returns_or_fails_show_that_it_has_resigned,
 }
 
 /// Campaigns on another thread. `lead` returns `None` to work until it is told to stop.
@@ -133,4 +137,63 @@ async fn closing_ends_the_campaign(adapter: Adapter) {
     };
     let (result, ()) = tokio::join!(campaign(follower, options(), |_| None), close);
     assert_eq!(result, Err(LockError::Acquire(AcquireError::Closed)));
+}
+
+async fn the_guards_of_a_leader_that_returns_or_fails_show_that_it_has_resigned(adapter: Adapter) {
+    let server = Running::start(Adapter::Mio);
+    let other = connect(Adapter::Mio, &server);
+    for result in [Ok(1), Err("failed")] {
+        let (sender, guards) = mpsc::channel();
+        let lead = move |ticket: &Ticket| {
+            let guard = ticket.guard();
+            assert_eq!(guard.loss(), None);
+            sender.send(guard).unwrap();
+            Some(result)
+        };
+        assert_eq!(
+            campaign(candidate(adapter, &server), options(), lead).await,
+            result.map_err(LockError::Work)
+        );
+        let guard = guards.recv().unwrap();
+        assert_eq!(soon(guard.lost()).await, Loss::Resigned);
+        assert!(!other.holders("k").await.unwrap().is_free());
+    }
+}
+
+/// Runs in its own process, because the logger is global.
+#[test]
+fn the_guard_of_a_dropped_campaign_keeps_its_lock_with_one_warning() {
+    if env::var_os(IS_CHILD).is_none() {
+        let log = run_with(&[]);
+        assert_eq!(
+            log.matches("a guard still keeps its lock from the next leader key=\"k\"").count(),
+            1,
+            "{log}"
+        );
+        return;
+    }
+    log_the_client();
+    let server = Running::start(Adapter::Mio);
+    let client = connect(Adapter::Tokio, &server);
+    single_threaded().block_on(async {
+        let (sender, mut guards) = tokio::sync::mpsc::unbounded_channel();
+        let lead = async |ticket: &Ticket| {
+            let guard = ticket.guard();
+            sender.send(tokio::spawn(async { (guard.lost().await, guard) })).unwrap();
+            pending::<Result<(), !>>().await
+        };
+        let short = options().lease(Duration::from_secs(6));
+        let stopping = tokio::select! {
+            result = client.campaign("k", &short, lead) => panic!("{result:?}"),
+            stopping = soon(guards.recv()) => stopping.unwrap(),
+        };
+        let (loss, guard) = soon(stopping).await.unwrap();
+        assert_eq!(loss, Loss::Resigned);
+        // Five renewals outlast the first lease, and the warning.
+        let renewals = client.stats().renewals;
+        wait_until("five renewals", || client.stats().renewals >= renewals + 5);
+        assert_eq!(guard.loss(), Some(Loss::Resigned));
+        drop(guard);
+        drop(soon(client.acquire_with(&["k"], &options())).await.unwrap());
+    });
 }

@@ -13,6 +13,7 @@ mod blocking;
 mod campaigns;
 mod cancelling;
 mod causes;
+mod closing;
 mod dropping;
 mod embedded;
 mod environment;

@@ -1,11 +1,12 @@
 //! What the standby does and leaves alone while the only thread of a runtime is blocked.
 
+use std::future::poll_fn;
 use std::net::{SocketAddr, TcpListener};
 use std::os::unix::fs::MetadataExt as _;
 use std::os::unix::process::CommandExt as _;
 use std::process::Command;
 use std::sync::{Arc, mpsc};
-use std::task::Context;
+use std::task::{Context, Poll};
 use std::time::Duration;
 use std::{assert_matches, env, fs, io, thread};
 
@@ -82,16 +83,63 @@ fn the_waiter_of_a_hung_program_leaves_its_queue() {
 }
 
 #[test]
-fn a_stall_that_the_lease_can_afford_is_left_to_the_driver() {
+fn a_blocked_holder_is_renewed_soon_after_that_is_due() {
     let server = Running::start(Adapter::Mio);
     single_threaded().block_on(async {
         let client = client::<Tokio>(server.address());
-        let _ticket = client.acquire_with(&["k"], &options().lease(Duration::from_secs(30))).await.unwrap();
+        let lease = Duration::from_secs(30);
+        let ticket = client.acquire_with(&["k"], &options().lease(lease)).await.unwrap();
         // The renewal is due after 10 s.
         tokio::time::sleep(Duration::from_secs(9)).await;
-        let renewals = client.stats().renewals;
-        thread::sleep(Duration::from_secs(3));
-        assert_eq!(client.stats().renewals, renewals);
+        wait_until("a renewal", || ticket.expires_at() > ticket.valid_until());
+        let sent_after = ticket.expires_at().saturating_since(ticket.valid_until());
+        assert!(sent_after >= lease / 3 + lease / 16 && sent_after < lease / 2, "{sent_after:?}");
+    });
+}
+
+/// The runtime runs the client's task at once, but does not poll its sockets while the work is runnable.
+#[test]
+fn a_runtime_that_runs_tasks_but_polls_no_socket_gets_a_standby() {
+    let server = Running::start(Adapter::Mio);
+    let mut runtime = tokio::runtime::Builder::new_current_thread();
+    let runtime = runtime.enable_all().global_queue_interval(1).event_interval(u32::MAX).build().unwrap();
+    runtime.block_on(async {
+        let client = client::<Tokio>(server.address());
+        let ticket = client.acquire_with(&["k"], &options()).await.unwrap();
+        let crawl = poll_fn(move |cx| {
+            thread::sleep(Duration::from_millis(20));
+            cx.waker().wake_by_ref();
+            if ticket.expires_at() > ticket.valid_until() + Duration::from_secs(4) || ticket.loss().is_some()
+            {
+                return Poll::Ready(ticket.loss());
+            }
+            Poll::Pending
+        });
+        assert_eq!(tokio::spawn(crawl).await.unwrap(), None);
+    });
+}
+
+/// Runs in its own process, because the logger is global.
+#[test]
+fn a_runtime_that_is_blocked_for_a_lease_gets_one_warning() {
+    if env::var_os(IS_CHILD).is_none() {
+        let log = run_with(&[]);
+        assert_eq!(
+            log.matches("blocked for a whole lease; its locks are still renewed key=\"k\"").count(),
+            1,
+            "{log}"
+        );
+        return;
+    }
+    log_the_client();
+    let server = Running::start(Adapter::Mio);
+    holding(builder(&server), async |_, ticket| {
+        // The warning is due after three renewals, and must wait for the logger without delaying the fourth.
+        let output = io::stderr().lock();
+        assert_eq!(block_during_renewals(&ticket), Ok(()));
+        assert_eq!(block_during_renewals(&ticket), Ok(()));
+        drop(output);
+        assert_eq!(block_during_renewals(&ticket), Ok(()));
     });
 }
 
@@ -152,7 +200,7 @@ fn the_maximum_hold_frees_the_lock_of_a_hung_holder() {
 }
 
 #[test]
-fn closing_ends_the_renewals() {
+fn closing_ends_the_renewals_of_a_bare_ticket() {
     let server = Running::start(Adapter::Mio);
     let other = connect(Adapter::Mio, &server);
     holding(builder(&server), async |client, ticket| {
@@ -288,9 +336,12 @@ fn blocking_work_that_blocks_the_logger_keeps_its_lock() {
 }
 
 /// The server is in this process too, and must not block on the log.
-fn log_the_client() {
+pub(crate) fn log_the_client() {
     let client_only = Targets::new().with_target("ticketing_host::client", LevelFilter::DEBUG);
-    tracing_subscriber::registry().with(client_only).with(fmt::layer().with_writer(io::stderr)).init();
+    tracing_subscriber::registry()
+        .with(client_only)
+        .with(fmt::layer().with_ansi(false).with_writer(io::stderr))
+        .init();
 }
 
 #[test]

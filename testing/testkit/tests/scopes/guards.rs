@@ -20,7 +20,7 @@ on_each_adapter! {
     the_last_guard_of_a_dropped_call_releases,
     a_call_does_not_wait_for_a_guard,
     a_release_or_detach_is_left_to_the_last_guard,
-    the_maximum_hold_and_a_close_end_a_stored_guard,
+    the_maximum_hold_and_a_close_signal_a_stored_guard,
     a_job_with_a_live_guard_fails,
     a_dropped_job_keeps_its_lock_but_records_no_success,
 }
@@ -89,7 +89,7 @@ async fn a_release_or_detach_is_left_to_the_last_guard(adapter: Adapter) {
     assert!(is_held(&connect(adapter, &server)).await);
 }
 
-async fn the_maximum_hold_and_a_close_end_a_stored_guard(adapter: Adapter) {
+async fn the_maximum_hold_and_a_close_signal_a_stored_guard(adapter: Adapter) {
     let server = Running::start(Adapter::Mio);
     let client = connect(adapter, &server);
     let short = options().lease(Duration::from_secs(2)).max_hold(Duration::from_secs(2));

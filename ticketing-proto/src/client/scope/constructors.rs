@@ -5,6 +5,7 @@ use super::job::Job;
 use super::{JobOptions, Scope, ScopeOutcome, Step, Validity};
 use crate::checkpoint::MAX_NUMBER;
 use crate::client::{CallError, LockOptions, Loss};
+use crate::limits::MAX_LONG_WAIT;
 use crate::time::Instant;
 
 impl Scope {
@@ -20,6 +21,7 @@ impl Scope {
             options: options.clone().scoped(),
             wait_ends_at: now + options.acquire_options().wait,
             job: None,
+            is_term: false,
             step: Step::Acquire,
             is_waiting: false,
             token: None,
@@ -28,6 +30,20 @@ impl Scope {
             warning: None,
             binding: Binding::default(),
         }
+    }
+
+    /// Creates one term of a campaign for leadership: a scoped call with the longest wait.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn term(now: Instant, key: &str, options: &LockOptions) -> Self {
+        Self { is_term: true, ..Self::new(now, &[key], &options.clone().wait(MAX_LONG_WAIT)) }
+    }
+
+    /// Returns whether this is a [term](Self::term).
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn is_term(&self) -> bool {
+        self.is_term
     }
 
     /// Creates one run of a job: a scoped call whose work runs unless its number is recorded as done (`ON-1`).

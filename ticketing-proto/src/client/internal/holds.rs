@@ -1,0 +1,348 @@
+//! A client's holds: applies the broker's events, guards and a close to them, and calls the standby.
+
+use alloc::collections::VecDeque;
+use alloc::vec::Vec;
+use core::mem;
+
+use super::hold::{Ending, Hold, KeySet, Notice};
+use super::probes::Probes;
+use crate::client::event::TicketId;
+use crate::client::state::CLOSE_TIMEOUT;
+use crate::client::ticket_map::TicketMap;
+use crate::client::timers::Timers;
+use crate::client::{Broker, Event, Issued, Loss};
+use crate::id::Token;
+use crate::key::Key;
+use crate::time::Instant;
+
+/// What the adapter must do next.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum HoldEvent {
+    /// Wake the watchers of this ticket and its guards.
+    Changed(TicketId),
+    /// Wake the driver's task. Call [`Holds::handle_probe_answer`] once the runtime has run it and polled its sockets.
+    Probe,
+    /// Start the standby if necessary, and have it [begin its requests](super::Standby::begin).
+    Standby,
+    /// The last of the [late releases](Holds::has_late_releases) has ended.
+    Released,
+}
+
+/// What the adapter must log, on a thread that may wait for the logger.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum HoldWarning {
+    /// The runtime has been blocked for a whole lease of this key.
+    Blocked(Key),
+    /// Guards have kept this key for a whole lease after the end of its term.
+    Resigned(Key),
+}
+
+/// The holds of one broker.
+///
+/// They are separate from the broker, so that a ticket shows its loss on time while the driver is blocked in the
+/// broker's TLS configuration.
+#[derive(Default, Debug)]
+pub struct Holds {
+    holds: TicketMap<Hold>,
+    probes: Probes,
+    /// The warnings about terms that have ended.
+    timers: Timers<TicketId>,
+    events: VecDeque<HoldEvent>,
+    has_standby: bool,
+    /// Set by the close: the time from which the broker sends no release.
+    releases_until: Option<Instant>,
+    is_driver_stopped: bool,
+    /// The late releases that the standby has yet to begin.
+    unsent: Vec<(Key, Token)>,
+    /// The number of late releases that have not ended.
+    late_releases: usize,
+}
+
+impl Holds {
+    /// Declares that the adapter sends probes and runs a standby. Otherwise only the driver renews, until the close.
+    pub const fn enable_standby(&mut self) {
+        self.has_standby = true;
+    }
+
+    /// Adds the hold of a new ticket. Returns whether [`poll_timeout`](Self::poll_timeout) is new or has been missed.
+    pub fn insert(&mut self, now: Instant, id: TicketId, issued: &Issued, set: KeySet) -> bool {
+        self.holds.insert(id, Hold::new(issued, set));
+        let has_deadline = issued.renewed_lease.is_some_and(|lease| self.probes.add_hold(now, lease));
+        if self.is_closed() {
+            self.close_hold(now, id);
+        }
+        has_deadline && self.has_standby
+    }
+
+    /// Returns a hold, until its ticket and its guards have ended.
+    #[must_use]
+    pub fn get(&self, id: TicketId) -> Option<&Hold> {
+        self.holds.get(&id)
+    }
+
+    /// Marks a hold as a term of a campaign, whose guards must stop when its ticket ends.
+    pub fn begin_term(&mut self, id: TicketId) {
+        if let Some(hold) = self.holds.get_mut(&id) {
+            hold.is_term = true;
+        }
+    }
+
+    /// Ends the ticket of work that has stopped, if the work was signalled, so that its watchers learn of the loss.
+    pub fn end_work(&mut self, now: Instant, id: TicketId) {
+        // A close has already ended the ticket, and must not end the hold of its guards.
+        if let Some(hold) = self.get(id).filter(|hold| !hold.outlives_close())
+            && let Some(reason) = hold.reason(now, Notice::Signal)
+        {
+            self.lose(now, id, reason);
+        }
+    }
+
+    /// Ends a ticket, and returns whether it was lost. The caller then performs `ending` on the broker.
+    ///
+    /// Returns `None` if the ticket has guards. That is then left to the last of them, and
+    /// [`poll_timeout`](Self::poll_timeout) may be new.
+    pub fn end_ticket(&mut self, now: Instant, id: TicketId, ending: Ending) -> Option<bool> {
+        self.events.push_back(HoldEvent::Changed(id));
+        let Some(hold) = self.holds.get_mut(&id) else { return Some(false) };
+        if !hold.has_guards() {
+            let was_lost = hold.loss(now).is_some();
+            self.remove(now, id, ending);
+            return Some(was_lost);
+        }
+        hold.deferred = Some(ending);
+        if hold.is_term {
+            hold.signal_guards(now, Loss::Resigned);
+            let warns_at = hold.renewed_lease.map(|lease| now + lease);
+            self.timers.set(&mut hold.timer, id, warns_at);
+        }
+        None
+    }
+
+    /// Counts a new guard.
+    pub fn add_guard(&mut self, id: TicketId) {
+        if let Some(hold) = self.holds.get_mut(&id) {
+            hold.guards += 1;
+        }
+    }
+
+    /// Ends one guard, and with the last one a hold whose ticket has ended.
+    pub fn end_guard(&mut self, now: Instant, id: TicketId, broker: &mut Broker) {
+        let Some(hold) = self.holds.get_mut(&id) else { return };
+        hold.guards -= 1;
+        if let Some(ending) = hold.deferred
+            && !hold.has_guards()
+        {
+            match ending {
+                Ending::Release => broker.discard(now, hold.key.clone(), id.0),
+                Ending::Detach => _ = broker.detach(now, &hold.key, id.0),
+            }
+            self.remove(now, id, ending);
+        } else if hold.outlives_close() && !hold.has_work() {
+            // A closed client does not renew a bare ticket.
+            self.stop_renewing(id);
+        }
+    }
+
+    /// Forgets a hold. The standby sends its release if that comes too late for the broker.
+    fn remove(&mut self, now: Instant, id: TicketId, ending: Ending) {
+        let Some(mut hold) = self.holds.remove(&id) else { return };
+        if hold.renewed_lease.is_some() {
+            self.probes.remove_hold();
+        }
+        self.timers.set(&mut hold.timer, id, None);
+        let is_late = self.releases_until.is_some_and(|until| until <= now);
+        if is_late && ending == Ending::Release && hold.outlives_close() && hold.is_held(now) {
+            self.unsent.push((hold.key, id.0));
+            self.late_releases += 1;
+            self.events.push_back(HoldEvent::Standby);
+        }
+    }
+
+    fn stop_renewing(&mut self, id: TicketId) {
+        if self.holds.get_mut(&id).and_then(|hold| hold.renewed_lease.take()).is_some() {
+            self.probes.remove_hold();
+        }
+    }
+
+    /// Applies an event of `broker`, if it concerns a ticket.
+    pub fn handle_event(&mut self, now: Instant, event: Event, broker: &mut Broker) {
+        match event {
+            Event::Renewed { ticket, token, valid_until } => {
+                self.extend(now, (token, ticket.owner()), valid_until, broker);
+            }
+            Event::Lost { ticket, token, reason } => self.lose(now, (token, ticket.owner()), reason),
+            Event::RenewalRefused { ticket, token, error } => {
+                if let Some(hold) = self.holds.get_mut(&(token, ticket.owner()))
+                    && hold.loss(now).is_none()
+                {
+                    hold.renewal_error = Some(error);
+                }
+            }
+            _ => {}
+        }
+    }
+
+    /// Applies a confirmed renewal, or stops the renewals if it comes too late. The application may have seen a loss
+    /// since the broker read its clock, and a loss is final.
+    fn extend(&mut self, now: Instant, id: TicketId, until: Instant, broker: &mut Broker) {
+        let Some(hold) = self.holds.get_mut(&id) else { return };
+        let Some(reason) = hold.final_loss(now) else { return hold.extend(now, until) };
+        broker.detach(now, &hold.key, id.0);
+        self.lose(now, id, reason);
+    }
+
+    /// Ends a ticket's validity and the renewal of its hold.
+    pub fn lose(&mut self, now: Instant, id: TicketId, reason: Loss) {
+        if let Some(hold) = self.holds.get_mut(&id) {
+            hold.lose(now, reason);
+            self.stop_renewing(id);
+            self.events.push_back(HoldEvent::Changed(id));
+        }
+    }
+
+    /// Marks as lost the tickets that a release of `key` and `token` invalidates.
+    pub fn handle_release(&mut self, now: Instant, key: &Key, token: Token) {
+        while let Some((id, _)) = self.holds.newest(token, |hold| hold.is_held(now) && hold.covers(key)) {
+            self.lose(now, id, Loss::NotHeld);
+        }
+    }
+
+    /// Signals all work, when the broker starts to close. Its holds pass to the standby (`SC-4`).
+    pub fn close(&mut self, now: Instant) {
+        if !self.is_closed() {
+            self.releases_until = Some(now + CLOSE_TIMEOUT);
+            for id in self.holds.select(|_| true) {
+                self.close_hold(now, id);
+            }
+        }
+    }
+
+    fn close_hold(&mut self, now: Instant, id: TicketId) {
+        let Some(hold) = self.holds.get_mut(&id) else { return };
+        hold.close(now, self.has_standby);
+        if !hold.outlives_close() {
+            self.stop_renewing(id);
+        }
+        self.events.push_back(HoldEvent::Changed(id));
+    }
+
+    /// Returns whether the client has started to close.
+    #[must_use]
+    pub const fn is_closed(&self) -> bool {
+        self.releases_until.is_some()
+    }
+
+    /// Reports that the driver has exited, after a close or with its runtime.
+    pub fn handle_driver_stop(&mut self, now: Instant) {
+        self.close(now);
+        self.releases_until = Some(now);
+        self.is_driver_stopped = true;
+    }
+
+    /// Returns the keys of the work that still runs after the close, and keeps its lock.
+    pub fn outliving_keys(&self, now: Instant) -> impl Iterator<Item = &Key> {
+        let ids = self.holds.select(|hold| Self::keeps_running(hold, now));
+        ids.into_iter().filter_map(|id| Some(&self.get(id)?.key))
+    }
+
+    /// Counts the other tickets that are valid after the close, or whose guarded work may still be running.
+    #[must_use]
+    pub fn count_stranded(&self, now: Instant) -> usize {
+        let is_in_use = |hold: &Hold| hold.has_guards() || hold.loss(now).is_none();
+        self.holds.select(|hold| is_in_use(hold) && !Self::keeps_running(hold, now)).len()
+    }
+
+    fn keeps_running(hold: &Hold, now: Instant) -> bool {
+        hold.outlives_close() && hold.has_work() && hold.renewed_lease.is_some() && hold.is_held(now)
+    }
+
+    /// Returns whether the standby is releasing a hold that has outlived the driver.
+    #[must_use]
+    pub const fn has_late_releases(&self) -> bool {
+        self.late_releases > 0
+    }
+
+    pub(super) fn take_late_releases(&mut self) -> Vec<(Key, Token)> {
+        mem::take(&mut self.unsent)
+    }
+
+    pub(super) fn end_late_release(&mut self) {
+        self.late_releases -= 1;
+        if !self.has_late_releases() {
+            self.events.push_back(HoldEvent::Released);
+        }
+    }
+
+    /// Returns the holds that the standby must renew now.
+    pub(super) fn due_for_standby(&self, now: Instant) -> Vec<TicketId> {
+        let is_late = self.probes.is_late(now);
+        self.holds.select(|hold| hold.needs_standby(now, is_late))
+    }
+
+    /// Returns whether the standby should keep its connections, because it may have to renew.
+    #[must_use]
+    pub fn wants_standby(&self, now: Instant) -> bool {
+        self.probes.has_holds() && (self.is_closed() || self.probes.is_late(now))
+    }
+
+    /// Reports the end of a [probe](HoldEvent::Probe).
+    pub fn handle_probe_answer(&mut self, now: Instant) {
+        self.probes.handle_answer(now);
+    }
+
+    /// Returns when to call [`handle_timeout`](Self::handle_timeout).
+    #[must_use]
+    pub fn poll_timeout(&self) -> Option<Instant> {
+        let probe = if self.has_standby { self.probes.poll_timeout() } else { None };
+        probe.into_iter().chain(self.timers.first().map(|(at, _)| at)).min()
+    }
+
+    /// Sends the probe and calls the standby if they are due, and returns the warnings that are. Call this on a thread
+    /// that the runtime cannot block.
+    pub fn handle_timeout(&mut self, now: Instant) -> Vec<HoldWarning> {
+        let mut warnings = Vec::new();
+        while let Some((at, id)) = self.timers.first()
+            && at <= now
+            && let Some(hold) = self.holds.get_mut(&id)
+        {
+            self.timers.set(&mut hold.timer, id, None);
+            warnings.extend(hold.live_lease(now).map(|_| HoldWarning::Resigned(hold.key.clone())));
+        }
+        if !self.has_standby || !self.probes.take_due(now) {
+            return warnings;
+        }
+        if self.is_closed() {
+            // No driver reports these losses, and the probes must end with the last hold.
+            for id in self.holds.select(|hold| hold.live_lease(now).is_none()) {
+                self.stop_renewing(id);
+            }
+        }
+        if self.wants_standby(now) && !self.due_for_standby(now).is_empty() {
+            self.events.push_back(HoldEvent::Standby);
+        }
+        if !self.is_driver_stopped {
+            warnings.extend(self.blocked_key(now).map(HoldWarning::Blocked));
+            self.probes.handle_sent(now);
+            self.events.push_back(HoldEvent::Probe);
+        }
+        warnings
+    }
+
+    /// Returns, once for each stall, a key whose whole lease the stall has lasted.
+    fn blocked_key(&mut self, now: Instant) -> Option<Key> {
+        let stall = self.probes.stall(now);
+        if stall.is_zero() || self.probes.has_warned {
+            return None;
+        }
+        let outlasted = self.holds.select(|hold| hold.live_lease(now).is_some_and(|lease| lease <= stall));
+        let key = self.get(*outlasted.first()?)?.key.clone();
+        self.probes.has_warned = true;
+        Some(key)
+    }
+
+    /// Returns the next event, if any.
+    #[must_use]
+    pub fn poll_event(&mut self) -> Option<HoldEvent> {
+        self.events.pop_front()
+    }
+}
