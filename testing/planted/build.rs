@@ -5,6 +5,8 @@ mod bugs;
 mod copy;
 #[path = "src/extended.rs"]
 mod extended;
+#[path = "src/holders.rs"]
+mod holders;
 #[path = "src/modelled.rs"]
 mod modelled;
 #[path = "src/planting.rs"]
@@ -22,7 +24,8 @@ fn main() {
             .chain(REPLICATED)
             .chain(extended::EXTENDED)
             .chain(modelled::MODELLED)
-            .chain(scopes::SCOPES),
+            .chain(scopes::SCOPES)
+            .chain(holders::HOLDERS),
         0,
         "crate::planted::is",
     );

@@ -8,6 +8,7 @@ include!(concat!(env!("OUT_DIR"), "/src/mismatches.rs"));
 
 pub mod bugs;
 pub mod extended;
+pub mod holders;
 pub mod modelled;
 pub mod planted;
 pub mod planting;

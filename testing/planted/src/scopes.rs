@@ -2,7 +2,7 @@
 
 use crate::planting::{Bug, bug, edit};
 
-/// These are numbered after all other lists.
+/// These are numbered after `MODELLED`.
 pub const SCOPES: &[Bug] = &[
     bug(
         "SC-3: the work has no grace",

@@ -5,6 +5,8 @@ extern crate ticketing_planted as ticketing_proto;
 #[path = "../../../ticketing-proto/tests/sim/engine/mod.rs"]
 #[expect(dead_code, unused_imports, reason = "the tests of the core use all of it")]
 mod engine;
+#[path = "../../../ticketing-proto/tests/sim/holders/mod.rs"]
+mod holders;
 #[path = "../../support/src/scopes/mod.rs"]
 mod scopes;
 
@@ -17,6 +19,7 @@ use engine::{Transport, Watch};
 use ticketing_planted::MISMATCHES;
 use ticketing_planted::bugs::{BUGS, REPLICATED};
 use ticketing_planted::extended::EXTENDED;
+use ticketing_planted::holders::HOLDERS;
 use ticketing_planted::modelled::MODELLED;
 use ticketing_planted::planted::plant;
 use ticketing_planted::planting::Bug;
@@ -53,9 +56,30 @@ fn the_simulation_detects_every_mutant() {
     // One test, because the active mutant is global.
     let first_extended = BUGS.len() + REPLICATED.len();
     let first_scoped = first_extended + EXTENDED.len() + MODELLED.len();
+    find_in_holders(first_scoped + SCOPES.len());
     let extended = (first_scoped..).zip(SCOPES).chain((first_extended..).zip(EXTENDED));
     find_all(extended, &Transport { is_extended: true, ..Transport::default() });
     find_all(BUGS.iter().enumerate(), &Transport::default());
+}
+
+/// Requires each mutant to violate the invariant that its name begins with. It may violate others in other seeds.
+fn find_in_holders(first: usize) {
+    let mut missed = Vec::new();
+    for (number, bug) in (first..).zip(HOLDERS) {
+        let (invariant, _) = bug.name.split_once(':').expect("the name begins with an invariant");
+        plant(Some(number));
+        let seed =
+            (0..bug.within).find(|&seed| holders::run(seed).is_err_and(|text| text.starts_with(invariant)));
+        plant(None);
+        println!("{}: seed {seed:?}", bug.name);
+        missed.extend(seed.is_none().then_some(bug.name));
+    }
+    assert!(missed.is_empty(), "not detected: {missed:#?}");
+    assert_eq!(
+        (0..CONTROL_SEEDS).find_map(|seed| holders::run(seed).err()),
+        None,
+        "a violation without a mutant"
+    );
 }
 
 fn find_all(bugs: impl Iterator<Item = (usize, &'static Bug)>, transport: &Transport) {

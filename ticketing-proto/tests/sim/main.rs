@@ -2,7 +2,7 @@
 //!
 //! | Variable | Effect |
 //! | --- | --- |
-//! | `SIM_SEEDS` | Number of seeds for the fresh (default 2000), extended and cluster tests |
+//! | `SIM_SEEDS` | Number of seeds for the fresh (default 2000), extended, cluster and holders' tests |
 //! | `SIM_SEED` | First fresh seed, and the seed that `chosen_seed` traces |
 //! | `SIM_ONLY` | Comma-separated indices of the actions that `chosen_seed` keeps |
 //! | `SIM_TLS` | `chosen_seed` uses TLS |
@@ -10,9 +10,11 @@
 //! | `SIM_EXTENDED` | `chosen_seed` uses the extended protocol for most clients |
 
 mod engine;
+mod holders;
 mod scenarios;
 
 use std::env;
+use std::ops::Range;
 use std::time::SystemTime;
 
 use engine::batch::{assert_coverage, run_all};
@@ -26,6 +28,7 @@ const FRESH_SEEDS: u64 = 2000;
 const TLS_SEEDS: u64 = 10;
 const CLUSTER_SEEDS: u64 = 300;
 const EXTENDED_SEEDS: u64 = 40;
+const HOLDER_SEEDS: u64 = 400;
 const TRACED_SEEDS: u64 = 8;
 const TRACED: Watch = Watch { is_traced: true, hides_counters: false };
 
@@ -74,6 +77,7 @@ fn fresh_seeds_satisfy_the_invariants() {
             &Transport { is_clustered, is_extended: true, ..Transport::default() },
         );
     }
+    run_holders(first..first + count / 4);
 }
 
 /// The oracle cannot decode TLS traffic, so it checks only callers' results, deadlines and leaks.
@@ -107,6 +111,36 @@ fn extended_clients_satisfy_the_invariants_across_leader_changes() {
 #[test]
 fn extended_clients_satisfy_the_invariants_over_tls() {
     run_all(0..2, &Transport { is_extended: true, ..tls() });
+}
+
+/// Returns the situations that the seeds have reached.
+fn run_holders(seeds: Range<u64>) -> holders::Marks {
+    seeds.flat_map(|seed| holders::run(seed).unwrap_or_else(|violation| panic!("{violation}"))).collect()
+}
+
+#[test]
+fn a_few_seeds_of_holders_satisfy_the_invariants() {
+    run_holders(0..FEW_SEEDS);
+}
+
+#[test]
+#[ignore = "many seeds: .ci/run long-suites"]
+fn holders_satisfy_the_invariants() {
+    let marks = run_holders(0..number("SIM_SEEDS").unwrap_or(HOLDER_SEEDS));
+    let expected = [
+        "a blocked holder survived an outage",
+        "a blocked runtime was logged",
+        "a closed holder survived an outage",
+        "a guard outlived a close by a lease",
+        "a guard outlived its term",
+        "a leader lost its term",
+        "a lingering guard was logged",
+        "a slow holder survived an outage",
+        "the standby released a hold",
+        "work outlived a close by a lease",
+        "work was renewed after its grace",
+    ];
+    assert_eq!(marks, expected.into());
 }
 
 #[test]

@@ -1,0 +1,109 @@
+//! Mutants of the rules for holds, guards and the standby, which the simulation of holders must detect.
+
+use crate::planting::{Bug, bug, edit};
+
+const HOLD: &str = "client/internal/hold.rs";
+const HOLDS: &str = "client/internal/holds.rs";
+
+/// These are numbered after `SCOPES`. Each name begins with the invariant that must fail.
+pub const HOLDERS: &[Bug] = &[
+    bug(
+        "validity exceeds the lease: the standby counts a lease from its reply",
+        20,
+        &[edit(
+            "client/internal/standby.rs",
+            "client.handle_due_renewal(now, id, result);",
+            "let delay = core::time::Duration::from_millis(if PLANTED { 200 } else { 0 });
+            client.handle_due_renewal(now, id, result.map(|until| until + delay));",
+        )],
+    ),
+    bug(
+        "validity after the close: a renewal revives the ticket of a closed client",
+        20,
+        &[edit(HOLD, "if self.close == Close::Open {", "if self.close == Close::Open || PLANTED {")],
+    ),
+    bug(
+        "released under running work: the first guard that ends releases",
+        20,
+        &[edit(
+            HOLDS,
+            "hold.guards -= 1;",
+            "hold.guards -= 1;
+            if PLANTED && hold.deferred.is_some() {
+                broker.discard(now, hold.key.clone(), id.0);
+            }",
+        )],
+    ),
+    bug(
+        "short outage not survived: a close ends the renewal",
+        20,
+        &[edit(HOLD, "let is_outlived = has_standby &&", "let is_outlived = !PLANTED && has_standby &&")],
+    ),
+    bug(
+        "renewal stopped under running work: the grace ends the renewal of work that is stopping",
+        400,
+        &[edit(
+            HOLD,
+            "(self.deferred.is_some() && is_in_grace)",
+            "((self.deferred.is_some() || PLANTED) && is_in_grace)",
+        )],
+    ),
+    bug(
+        "guard without a signal: a guard outlives its term in silence",
+        20,
+        &[edit(HOLDS, "if hold.is_term {", "if hold.is_term && !PLANTED {")],
+    ),
+    bug(
+        "hold not released: a release after the close is dropped",
+        20,
+        &[edit(HOLDS, "if is_late && ending ==", "if is_late && !PLANTED && ending ==")],
+    ),
+    bug(
+        "hold renewed after its end: a stored guard renews after its grace",
+        400,
+        &[edit(HOLD, "let is_in_grace = self", "let is_in_grace = !PLANTED && self")],
+    ),
+    bug(
+        "thread left: the probes of a closed client never end",
+        20,
+        &[edit(HOLDS, "if hold.renewed_lease.is_some() {", "if hold.renewed_lease.is_some() && !PLANTED {")],
+    ),
+    bug(
+        "short outage not survived: the standby waits until the stall is half of the time that is left",
+        400,
+        &[edit(
+            HOLDS,
+            "self.holds.select(|hold| hold.needs_standby(now, is_late))",
+            "let is_urgent = |hold: &Hold| hold.deadline(Notice::Signal) <= now + self.probes.stall(now) * 2;
+            self.holds.select(|hold| hold.needs_standby(now, is_late && (!PLANTED || is_urgent(hold))))",
+        )],
+    ),
+    bug(
+        "short outage not survived: any poll of the driver resets its lateness",
+        1500,
+        &[edit(
+            "client/internal/probes.rs",
+            "if self.stall(now) >= LATE {",
+            "if self.stall(now) >= LATE && !PLANTED {",
+        )],
+    ),
+    bug(
+        "needless standby: an outage alone starts the standby",
+        20,
+        &[edit(
+            "client/internal/probes.rs",
+            "self.stall(now) >= LATE || ",
+            "PLANTED || self.stall(now) >= LATE || ",
+        )],
+    ),
+    bug(
+        "campaign: a close is retried",
+        20,
+        &[edit(
+            "client/internal/campaign.rs",
+            "_ => return None,",
+            "ScopeOutcome::Lost(_) if PLANTED => (PAUSE, None),
+            _ => return None,",
+        )],
+    ),
+];

@@ -1,0 +1,69 @@
+//! Simulates one adapter's holds: a driver that stalls or crawls, a standby with its own broker, guards, campaigns,
+//! outages and a close. The oracle compares the running work with the server's lock table.
+
+mod adapter;
+mod network;
+mod oracle;
+mod plan;
+mod task;
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use ticketing_proto::key::KeyRef;
+use ticketing_proto::lock::{LockAdmin as _, TokenRange};
+use ticketing_proto::server::{Server, ServerConfig};
+use ticketing_proto::time::Instant;
+use ticketing_proto::wire::auth::Secret;
+use ticketing_test_support::random::Random;
+
+use self::adapter::Adapter;
+use self::oracle::Oracle;
+use self::plan::Plan;
+use self::task::Task;
+
+const TICK: Duration = Duration::from_millis(20);
+const KEYS: [&str; 2] = ["a", "b"];
+
+/// The situations that a run has reached.
+pub(crate) type Marks = BTreeSet<&'static str>;
+
+/// Runs one seed.
+///
+/// # Errors
+/// Describes the first violation, beginning with the invariant's name.
+pub(crate) fn run(seed: u64) -> Result<Marks, String> {
+    let plan = Plan::new(&mut Random::stream(seed, 0));
+    let mut now = Instant::ORIGIN;
+    let config = ServerConfig::new(Secret::default(), TokenRange::fresh(Duration::ZERO, 1), [1, 2]);
+    let mut server = Server::new(now, config).expect("valid limits");
+    server.change(now, |hub| hub.offer_extension(true));
+    let mut adapter = Adapter::new(&plan);
+    let mut tasks: Vec<_> =
+        (1..).zip(KEYS).map(|(number, key)| Task::new(key, Random::stream(seed, number))).collect();
+    let mut oracle = Oracle::default();
+    let describe = |now, violation| format!("{violation}, at {now:?} of seed {seed}: {plan:#?}");
+    while now < plan.end() {
+        now = now + TICK;
+        server.handle_timeout(now);
+        while server.poll_event().is_some() {}
+        if plan.break_at == Some(now) {
+            break_hold(now, &mut server, &mut oracle);
+        }
+        adapter.tick(now, &plan, &mut server);
+        for task in &mut tasks {
+            task.tick(now, &plan, &mut adapter, &mut oracle);
+        }
+        oracle.check(now, &plan, &adapter, &server).map_err(|violation| describe(now, violation))?;
+    }
+    oracle.finish(&adapter).map_err(|violation| describe(now, violation))
+}
+
+/// Breaks the hold on the first key, as an operator would.
+fn break_hold(now: Instant, server: &mut Server, oracle: &mut Oracle) {
+    let key = KeyRef::new(KEYS[0].as_bytes()).expect("a valid key");
+    if let Some((hold, _)) = server.hub().locks().inspect(now, key, 0) {
+        server.change(now, |hub| hub.with(now, |table| table.break_hold(now, key, hold.token)));
+        oracle.note_break(hold.token);
+    }
+}
