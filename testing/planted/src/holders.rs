@@ -97,6 +97,11 @@ pub const HOLDERS: &[Bug] = &[
         )],
     ),
     bug(
+        "needless standby: a late runtime gets no time to catch up",
+        20,
+        &[edit(HOLD, "+ lease / OVERDUE_DIVISOR;", "+ lease / OVERDUE_DIVISOR * u32::from(!PLANTED);")],
+    ),
+    bug(
         "campaign: a close is retried",
         20,
         &[edit(

@@ -15,8 +15,9 @@ use super::ticket::Ticket;
 /// dropped fails with [`OnceError::Guarded`](super::OnceError::Guarded). In a job, therefore, join the spawned work, or
 /// drop the guard before you send its result through a channel.
 ///
-/// [`loss`](Self::loss) tells the work to stop. After [`Loss::Closed`] and [`Loss::Resigned`], the lock is still renewed
-/// until the last guard is dropped. After any other loss, including the maximum hold, renewal stops.
+/// [`loss`](Self::loss) tells the work to stop, and keeps showing its first reason. Stop promptly, whatever that is.
+/// [`Loss::Closed`] and [`Loss::Resigned`] do not end the renewal, but the guard does not show a later outage, break or
+/// maximum hold. An embedded mio client renews nothing after its close.
 #[must_use = "move the guard into the spawned work, or the lock can be released while that work runs"]
 pub struct LockGuard(Ticket);
 

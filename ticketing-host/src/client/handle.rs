@@ -251,6 +251,8 @@ impl Client {
     /// New acquires are rejected, and pending ones fail with `Closed` or `Indeterminate`. For up to 5 s, the
     /// client waits for outstanding tickets and keeps sending releases. The future then completes, and logs the key of
     /// any work that is still running. Dropping it does not cancel the shutdown.
+    ///
+    /// A guard that is dropped after that sends its release in the background. Call `close` again to wait for it.
     pub fn close(&self) -> impl Future<Output = ()> + Send + use<> {
         self.handle.close();
         let end = clock::now() + CLOSE_TIMEOUT;

@@ -22,6 +22,8 @@ impl Shared {
     /// expire.
     pub(super) async fn finish_late_releases(&self, end: Instant) {
         self.wait_until(end, |holds| !holds.has_late_releases()).await;
+        // No driver is left to log that the standby could not start.
+        self.warnings.thread.log();
     }
 
     async fn wait_until(&self, end: Instant, is_over: fn(&Holds) -> bool) {

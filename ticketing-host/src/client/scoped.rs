@@ -12,9 +12,10 @@ use std::pin::{Pin, pin};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::task::{Context, Poll, Wake, Waker};
 use std::thread::{self, Thread};
+use std::time::Duration;
 
 use ticketing_proto::checkpoint::Checkpoint;
-use ticketing_proto::client::internal::{CLOSE_TIMEOUT, Notice};
+use ticketing_proto::client::internal::Notice;
 use ticketing_proto::client::{CallError, Scope, ScopeAction, ScopeInput, ScopeOutcome};
 use ticketing_proto::time::Instant;
 use tracing::warn;
@@ -26,6 +27,8 @@ use crate::clock;
 pub(super) const STOPPED: &str = "stopped";
 pub(super) const PANIC: &str = "panic";
 const GUARDED: &str = "unfinished work";
+/// How long a call waits for its release if `close` has returned, so that an outage barely delays an exit (`SC-5`).
+const LATE_RELEASE_WAIT: Duration = Duration::from_secs(1);
 
 /// A panic of the work, until it is reported. The mutex keeps the future of a scoped call `Sync`.
 pub(super) struct Panic(Mutex<Box<dyn Any + Send>>);
@@ -234,7 +237,7 @@ impl Scoped<'_> {
             // If `close` has returned, nothing else would keep the program from exiting before this release.
             let client = Arc::clone(&**ticket.handle);
             drop(ticket);
-            client.finish_late_releases(clock::now() + CLOSE_TIMEOUT).await;
+            client.finish_late_releases(clock::now() + LATE_RELEASE_WAIT).await;
         }
         Ended { outcome: outcome(scope.poll_action(clock::now())), result, renewal_error }
     }

@@ -26,7 +26,7 @@ use crate::clock;
 /// A granted lock, held at least until [`expires_at`](Self::expires_at).
 ///
 /// Call [`release`](Self::release) to release the lock and learn the outcome. Dropping the ticket releases it
-/// in the background (`CR-3`). Dropping does no I/O and never panics, on any thread. If the client's driver has
+/// in the background (`CR-3`). Dropping never waits for the network or panics, on any thread. If the client's driver has
 /// already stopped, the lock of a ticket without [guards](Self::guard) stays held until its lease expires.
 ///
 /// A ticket keeps its client's connections open. Bind it to a variable for as long as the work runs:

@@ -28,6 +28,9 @@ pub(super) fn log_in_background(warnings: Vec<HoldWarning>) {
                     key = key.as_str(),
                     "the term ended a lease ago, but a guard still keeps its lock from the next leader"
                 ),
+                HoldWarning::Lost(key, loss) => {
+                    warn!(key = key.as_str(), %loss, "work that is still running after the close has lost its lock");
+                }
             }
         }
     });

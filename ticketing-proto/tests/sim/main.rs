@@ -135,6 +135,7 @@ fn holders_satisfy_the_invariants() {
         "a guard outlived its term",
         "a leader lost its term",
         "a lingering guard was logged",
+        "a loss after the close was logged",
         "a slow holder survived an outage",
         "the standby released a hold",
         "work outlived a close by a lease",

@@ -1,6 +1,6 @@
 //! Work that outlives the close of its client, or its runtime, keeps its lock until it ends.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use std::{assert_matches, env, fs};
 
 use ticketing_host::client::{Client, LockError, OnceError, OnceOptions};
@@ -36,6 +36,16 @@ fn is_free(server: &Running) -> bool {
     blocking(server).holders("k").unwrap().is_free()
 }
 
+#[cfg(target_os = "linux")]
+fn has_no_client_thread() -> bool {
+    // Linux cuts a thread's name to 15 bytes.
+    let names = ["ticketing-clien", "ticketing-expir", "ticketing-stand", "ticketing-warni"];
+    let mut threads = fs::read_dir("/proc/self/task").unwrap().flatten();
+    !threads.any(|thread| {
+        fs::read_to_string(thread.path().join("comm")).is_ok_and(|it| names.contains(&it.trim()))
+    })
+}
+
 async fn a_guard_renews_after_the_close_but_its_ticket_expires(adapter: Adapter) {
     let server = Running::start(Adapter::Mio);
     let client = connect(adapter, &server);
@@ -61,7 +71,7 @@ fn blocking_work_keeps_its_lock_and_the_threads_end_with_it() {
     if env::var_os(IS_CHILD).is_none() {
         let log = run_with(&[]);
         assert_eq!(log.matches("WARN").count(), 1, "{log}");
-        assert!(log.contains("its lock is renewed until it ends key=\"k\""), "{log}");
+        assert!(log.contains("work is still running under its lock key=\"k\""), "{log}");
         return;
     }
     log_the_client();
@@ -76,13 +86,7 @@ fn blocking_work_keeps_its_lock_and_the_threads_end_with_it() {
     let shown = (Some(Loss::Closed), Duration::ZERO);
     assert_matches!(result, Err(LockError::Lost { loss: Loss::Closed, work_error: Some(seen), .. }) if seen == shown);
     assert!(is_free(&server));
-    // Linux cuts a thread's name to 15 bytes.
-    let is_of_a_client =
-        |name: String| ["ticketing-clien", "ticketing-expir", "ticketing-stand"].contains(&name.trim());
-    wait_until("the threads have ended", || {
-        let mut threads = fs::read_dir("/proc/self/task").unwrap().flatten();
-        !threads.any(|thread| fs::read_to_string(thread.path().join("comm")).is_ok_and(is_of_a_client))
-    });
+    wait_until("the threads have ended", has_no_client_thread);
 }
 
 #[test]
@@ -119,13 +123,26 @@ fn a_guard_renews_after_its_runtime_has_shut_down() {
     assert!(is_free(&server));
 }
 
+/// Runs in its own process, because the logger and the list of threads are global.
 #[test]
+#[cfg(target_os = "linux")]
 fn the_maximum_hold_ends_work_that_hangs_after_the_close() {
+    if env::var_os(IS_CHILD).is_none() {
+        let log = run_with(&[]);
+        assert_eq!(log.matches("work is still running under its lock key=\"k\"").count(), 1, "{log}");
+        assert_eq!(log.matches("has lost its lock key=\"k\" loss=the maximum hold").count(), 1, "{log}");
+        return;
+    }
+    log_the_client();
     let server = Running::start(Adapter::Mio);
     let client = blocking(&server);
-    let result = client.with_lock(&["k"], &options().max_hold(Duration::from_secs(9)), |_, _| {
+    let max_hold = Duration::from_secs(12);
+    let began = Instant::now();
+    let result = client.with_lock(&["k"], &options().max_hold(max_hold), |_, _| {
         client.begin_close();
-        blocking(&server).acquire_with(&["k"], &options()).map(drop)
+        drop(blocking(&server).acquire_with(&["k"], &options()).unwrap());
+        wait_until("the threads have ended", has_no_client_thread);
+        Err::<(), _>(began.elapsed())
     });
-    assert_matches!(result, Err(LockError::Lost { loss: Loss::Closed, work_error: None, .. }));
+    assert_matches!(result, Err(LockError::Lost { loss: Loss::Closed, work_error: Some(held), .. }) if held >= max_hold);
 }

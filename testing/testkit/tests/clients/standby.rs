@@ -89,8 +89,6 @@ fn a_blocked_holder_is_renewed_soon_after_that_is_due() {
         let client = client::<Tokio>(server.address());
         let lease = Duration::from_secs(30);
         let ticket = client.acquire_with(&["k"], &options().lease(lease)).await.unwrap();
-        // The renewal is due after 10 s.
-        tokio::time::sleep(Duration::from_secs(9)).await;
         wait_until("a renewal", || ticket.expires_at() > ticket.valid_until());
         let sent_after = ticket.expires_at().saturating_since(ticket.valid_until());
         assert!(sent_after >= lease / 3 + lease / 16 && sent_after < lease / 2, "{sent_after:?}");

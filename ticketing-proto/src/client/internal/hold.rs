@@ -40,7 +40,7 @@ pub enum Ending {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Close {
     Open,
-    /// No work was running, or the client has no standby.
+    /// No work was running, or no standby can take the hold over.
     Ended,
     /// Work was running, so the standby renews and releases the hold (`SC-4`).
     Outlived,
@@ -172,6 +172,11 @@ impl Hold {
         self.close == Close::Outlived
     }
 
+    /// Returns whether work is running under this hold after the close.
+    pub(super) fn keeps_work(&self, now: Instant) -> bool {
+        self.outlives_close() && self.has_work() && self.is_held(now)
+    }
+
     /// Returns why no renewal may extend the hold any more.
     ///
     /// For guards alone, that includes the start of the grace. They show a loss from then on, and one that the
@@ -223,7 +228,7 @@ impl Hold {
     }
 
     fn end_validity(&mut self, now: Instant, reason: Loss) {
-        self.loss.get_or_insert(reason);
+        self.loss = self.loss(now).or(Some(reason));
         self.expires_at = self.expires_at.min(now);
     }
 
@@ -234,7 +239,7 @@ impl Hold {
 
     /// Signals the work, and ends a scoped ticket. The hold outlives that if the client `has_standby`.
     pub(super) fn close(&mut self, now: Instant, has_standby: bool) {
-        let is_outlived = has_standby && self.has_work() && self.final_loss(now).is_none();
+        let is_outlived = has_standby && !self.is_base() && self.has_work() && self.final_loss(now).is_none();
         self.close = if is_outlived { Close::Outlived } else { Close::Ended };
         self.signal_guards(now, Loss::Closed);
         if self.deadlines.signal_at().is_some() && self.loss(now).is_none() {

@@ -35,6 +35,8 @@ pub enum HoldWarning {
     Blocked(Key),
     /// Guards have kept this key for a whole lease after the end of its term.
     Resigned(Key),
+    /// The work on this key has outlived the close, and has now lost its lock. Its ticket can no longer show that.
+    Lost(Key, Loss),
 }
 
 /// The holds of one broker.
@@ -48,6 +50,7 @@ pub struct Holds {
     /// The warnings about terms that have ended.
     timers: Timers<TicketId>,
     events: VecDeque<HoldEvent>,
+    warnings: Vec<HoldWarning>,
     has_standby: bool,
     /// Set by the close: the time from which the broker sends no release.
     releases_until: Option<Instant>,
@@ -195,6 +198,9 @@ impl Holds {
     pub fn lose(&mut self, now: Instant, id: TicketId, reason: Loss) {
         if let Some(hold) = self.holds.get_mut(&id) {
             hold.lose(now, reason);
+            if hold.outlives_close() && hold.renewed_lease.is_some() {
+                self.warnings.push(HoldWarning::Lost(hold.key.clone(), reason));
+            }
             self.stop_renewing(id);
             self.events.push_back(HoldEvent::Changed(id));
         }
@@ -232,28 +238,24 @@ impl Holds {
         self.releases_until.is_some()
     }
 
-    /// Reports that the driver has exited, after a close or with its runtime.
-    pub fn handle_driver_stop(&mut self, now: Instant) {
+    /// Reports that the driver has exited, and returns the keys of the work that is still running.
+    ///
+    /// A driver that exits before its time has been dropped with its runtime, which drops the scoped calls next. Only
+    /// guards count then.
+    pub fn handle_driver_stop(&mut self, now: Instant) -> Vec<Key> {
+        let is_dropped = self.releases_until.is_none_or(|until| now < until);
         self.close(now);
         self.releases_until = Some(now);
         self.is_driver_stopped = true;
-    }
-
-    /// Returns the keys of the work that still runs after the close, and keeps its lock.
-    pub fn outliving_keys(&self, now: Instant) -> impl Iterator<Item = &Key> {
-        let ids = self.holds.select(|hold| Self::keeps_running(hold, now));
-        ids.into_iter().filter_map(|id| Some(&self.get(id)?.key))
+        let running = self.holds.select(|hold| hold.keeps_work(now) && (hold.has_guards() || !is_dropped));
+        running.into_iter().filter_map(|id| Some(self.get(id)?.key.clone())).collect()
     }
 
     /// Counts the other tickets that are valid after the close, or whose guarded work may still be running.
     #[must_use]
     pub fn count_stranded(&self, now: Instant) -> usize {
         let is_in_use = |hold: &Hold| hold.has_guards() || hold.loss(now).is_none();
-        self.holds.select(|hold| is_in_use(hold) && !Self::keeps_running(hold, now)).len()
-    }
-
-    fn keeps_running(hold: &Hold, now: Instant) -> bool {
-        hold.outlives_close() && hold.has_work() && hold.renewed_lease.is_some() && hold.is_held(now)
+        self.holds.select(|hold| is_in_use(hold) && !hold.keeps_work(now)).len()
     }
 
     /// Returns whether the standby is releasing a hold that has outlived the driver.
@@ -300,32 +302,37 @@ impl Holds {
     /// Sends the probe and calls the standby if they are due, and returns the warnings that are. Call this on a thread
     /// that the runtime cannot block.
     pub fn handle_timeout(&mut self, now: Instant) -> Vec<HoldWarning> {
-        let mut warnings = Vec::new();
         while let Some((at, id)) = self.timers.first()
             && at <= now
             && let Some(hold) = self.holds.get_mut(&id)
         {
             self.timers.set(&mut hold.timer, id, None);
-            warnings.extend(hold.live_lease(now).map(|_| HoldWarning::Resigned(hold.key.clone())));
+            self.warnings.extend(hold.live_lease(now).map(|_| HoldWarning::Resigned(hold.key.clone())));
         }
-        if !self.has_standby || !self.probes.take_due(now) {
-            return warnings;
+        if self.has_standby && self.probes.take_due(now) {
+            self.probe(now);
         }
+        mem::take(&mut self.warnings)
+    }
+
+    fn probe(&mut self, now: Instant) {
         if self.is_closed() {
             // No driver reports these losses, and the probes must end with the last hold.
-            for id in self.holds.select(|hold| hold.live_lease(now).is_none()) {
-                self.stop_renewing(id);
+            for id in self.holds.select(|hold| hold.renewed_lease.is_some()) {
+                if let Some(reason) = self.get(id).and_then(|hold| hold.final_loss(now)) {
+                    self.lose(now, id, reason);
+                }
             }
         }
         if self.wants_standby(now) && !self.due_for_standby(now).is_empty() {
             self.events.push_back(HoldEvent::Standby);
         }
         if !self.is_driver_stopped {
-            warnings.extend(self.blocked_key(now).map(HoldWarning::Blocked));
+            let blocked = self.blocked_key(now);
+            self.warnings.extend(blocked.map(HoldWarning::Blocked));
             self.probes.handle_sent(now);
             self.events.push_back(HoldEvent::Probe);
         }
-        warnings
     }
 
     /// Returns, once for each stall, a key whose whole lease the stall has lasted.

@@ -1,6 +1,7 @@
 //! Checks the invariants of holds against the server's lock table.
 
 use std::collections::BTreeMap;
+use std::mem;
 use std::time::Duration;
 
 use ticketing_proto::client::internal::{HoldWarning, Notice, Retry, TicketId};
@@ -46,6 +47,8 @@ struct Record {
     deadline: Instant,
     /// The end of the ticket's validity at the close.
     closed_validity: Option<Instant>,
+    /// The loss that the ticket has shown.
+    loss: Option<Loss>,
     /// When the renewal had to stop.
     ended_at: Option<Instant>,
     /// Whether the release at `ended_at` has met no fault so far.
@@ -66,6 +69,11 @@ pub(super) struct Oracle {
     late_at: Option<Instant>,
     /// The time since which the driver has been blocked.
     blocked_since: Option<Instant>,
+    /// When the driver last ran.
+    driver_at: Option<Instant>,
+    standbys: u8,
+    /// The validities in the broker at the previous step.
+    confirmed: Vec<Instant>,
     broken: Option<Token>,
     violation: Option<String>,
     marks: Marks,
@@ -92,6 +100,7 @@ impl Oracle {
             guards,
             deadline: issued.grant.valid_until,
             closed_validity: None,
+            loss: None,
             ended_at: None,
             is_release_due: false,
             is_broken: false,
@@ -139,9 +148,8 @@ impl Oracle {
     ) -> Result<(), String> {
         self.violation.take().map_or(Ok(()), Err)?;
         self.observe(now, plan, adapter);
-        let is_needless = self.late_at.is_none() && now < plan.close_at;
-        require!(!is_needless || adapter.standbys == 0, "needless standby: the runtime has never been late");
-        let mut records = std::mem::take(&mut self.records);
+        self.check_standby(now, plan, adapter)?;
+        let mut records = mem::take(&mut self.records);
         for (&ticket, record) in &mut records {
             let held = server.hub().locks().inspect(now, record.key.as_key_ref(), 0);
             let deadline =
@@ -156,6 +164,9 @@ impl Oracle {
         }
         records
             .retain(|_, record| record.has_ticket || record.guards > 0 || now < record.deadline + plan.lease);
+        let confirmed =
+            |(ticket, record): (&TicketId, &Record)| adapter.broker.valid_until(&record.key, ticket.0);
+        self.confirmed = records.iter().filter_map(confirmed).collect();
         self.records = records;
         Ok(())
     }
@@ -165,11 +176,27 @@ impl Oracle {
             self.outage_at = Some(now);
             self.long_outage_at = if outage.is_short { self.long_outage_at } else { Some(now) };
         }
+        if !adapter.is_driver_stopped {
+            self.driver_at = Some(now);
+        }
         let pace = if adapter.is_driver_stopped { Pace::Prompt } else { plan.pace(now) };
         if pace != Pace::Prompt {
             self.late_at = Some(now);
         }
         self.blocked_since = (pace == Pace::Blocked).then(|| self.blocked_since.unwrap_or(now));
+    }
+
+    /// Before the close, a standby starts only if the runtime has just been late and a renewal is overdue.
+    fn check_standby(&mut self, now: Instant, plan: &Plan, adapter: &Adapter) -> Result<(), String> {
+        if mem::replace(&mut self.standbys, adapter.standbys) == adapter.standbys || now >= plan.close_at {
+            return Ok(());
+        }
+        let was_late = self.late_at.is_some_and(|at| now <= at + plan.lease / 4 + TICK);
+        require!(was_late, "needless standby: the runtime is not late");
+        let overdue_below = now + (plan.lease * 2 / 3 - plan.lease / 16);
+        let is_overdue = self.confirmed.iter().any(|&confirmed| confirmed <= overdue_below);
+        require!(is_overdue, "needless standby: no renewal is overdue");
+        Ok(())
     }
 
     /// Notes the faults after which a hold may end under its work.
@@ -186,7 +213,8 @@ impl Oracle {
         let is_in_grace = hold.is_some_and(|hold| hold.deadline(Notice::Signal) <= now);
         let is_abandoned = record.kind != Kind::Plain && !record.has_ticket && is_in_grace;
         let is_bare = record.kind == Kind::Plain && record.guards == 0 && now >= plan.close_at;
-        if is_abandoned && record.may_be_signalled || is_bare {
+        let is_at_limit = record.limit.is_some_and(|limit| limit <= now);
+        if is_abandoned && record.may_be_signalled || is_bare || is_at_limit {
             record.ended_at.get_or_insert(now);
         }
     }
@@ -200,7 +228,7 @@ impl Oracle {
         let signal = hold.reason(now, Notice::Guard);
         require!(signal.is_some() || !is_resigned && now < plan.close_at, "guard without a signal");
         require!(signal != Some(Loss::Resigned) || is_resigned, "guard resigned early");
-        if record.ended_at.is_some() || record.limit.is_some_and(|limit| limit <= now) {
+        if record.ended_at.is_some() {
             return Ok(());
         }
         require!(is_held || record.may_be_lost, "renewal stopped under running work");
@@ -236,7 +264,8 @@ impl Oracle {
         let Some(ended_at) = record.ended_at.filter(|_| is_held) else { return Ok(()) };
         let is_late = self.late_at.is_some_and(|at| ended_at <= at + RECOVERY);
         // The release of a driver that is about to stop can be lost with its sockets.
-        let is_cut_off = ended_at < plan.close_at + Duration::from_secs(5) + RECOVERY && plan.close_at <= now;
+        let is_cut_off = adapter.is_driver_stopped
+            && self.driver_at.is_some_and(|at| ended_at <= at && at < ended_at + TICK * 3);
         record.is_release_due &=
             !is_late && !is_cut_off && self.outage_at.is_none_or(|at| at + RECOVERY * 2 < ended_at);
         require!(!record.is_release_due || now < ended_at + RECOVERY, "hold not released");
@@ -255,6 +284,7 @@ impl Oracle {
         for warning in &adapter.warnings {
             self.marks.insert(match warning {
                 HoldWarning::Blocked(_) => "a blocked runtime was logged",
+                HoldWarning::Lost(..) => "a loss after the close was logged",
                 HoldWarning::Resigned(_) => "a lingering guard was logged",
             });
         }
@@ -273,9 +303,12 @@ struct View<'a> {
     is_held: bool,
 }
 
-/// No validity exceeds the server's lease, and a ticket gains none after the close.
+/// No validity exceeds the server's lease, and a ticket gains none after a loss or the close.
 fn check_validity(view: &View<'_>, record: &mut Record) -> Result<(), String> {
     let Some(hold) = view.adapter.holds.get(view.ticket) else { return Ok(()) };
+    let shown = mem::replace(&mut record.loss, hold.loss(view.now));
+    require!(shown.is_none() || shown == record.loss, "loss not final: {shown:?}");
+    require!(record.limit.is_none_or(|limit| hold.expires_at() <= limit), "valid past the maximum hold");
     let validity = hold.expires_at();
     require!(validity <= record.deadline || record.is_broken, "validity exceeds the lease: {validity:?}");
     if view.now >= view.plan.close_at {
