@@ -98,7 +98,8 @@ fn a_job_that_blocks_its_runtime_keeps_its_lock_and_is_not_recorded() {
         let job = client.once("k", 1, &once, async |_| {
             drop(client.close());
             outlast_a_lease(&client);
-            Ok::<_, !>(assert!(!is_free(&server)))
+            assert!(!is_free(&server));
+            Ok::<_, !>(())
         });
         assert_matches!(soon(job).await, Err(OnceError::Unrecorded { .. }));
         assert!(is_free(&server));

@@ -68,7 +68,7 @@ impl Sockets {
                 }
                 State::Open(_) if connection.replies.is_empty() => {}
                 State::Open(_) => {
-                    broker.handle_data(now, connection.near, &mem::take(&mut connection.replies))
+                    broker.handle_data(now, connection.near, &mem::take(&mut connection.replies));
                 }
                 State::Reset => broker.handle_disconnected(now, connection.near),
             }
