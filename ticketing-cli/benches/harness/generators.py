@@ -69,8 +69,12 @@ def jedis() -> Command:
 
 @functools.cache
 def node(tree: Path) -> Command:
+    """Runs this tree's load generator on the library in `tree`, so that both versions get the same warm-up."""
     output("npm", "--prefix", tree / "clients/node", "run", "build")
-    return ["env", "NODE_PATH=/usr/share/nodejs", "node", tree / "clients/node/bench/main.mjs"]
+    script = "clients/node/bench/main.mjs"
+    if tree != ROOT:
+        shutil.copy(ROOT / script, tree / script)
+    return ["env", "NODE_PATH=/usr/share/nodejs", "node", tree / script]
 
 
 def python(tree: Path) -> Command:
