@@ -144,7 +144,12 @@ class Shapes(ExitStack):
         return future
 
     def make_awaitable(self):
-        return Deferred(self.later(str))
+        def resume():
+            self.may_finish.set()  # the call is waiting, and `finish` would block its loop
+            return finish()
+
+        finish = self.later(str)
+        return Deferred(resume)
 
     def make_coroutine(self):
         return asyncio.sleep(0)
