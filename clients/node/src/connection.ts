@@ -92,7 +92,7 @@ export class Connection {
   #write({ post, secret }: Exchange): void {
     post.isSent = true;
     const body = post.encode();
-    const authorization = secret && `authorization: Bearer ${secret}\r\n`;
+    const authorization = secret ? `authorization: Bearer ${secret}\r\n` : "";
     const head = `${this.#prefix}${post.route}${this.#headers}${authorization}`;
     this.#socket.ref();
     this.#socket.write(`${head}content-length: ${Buffer.byteLength(body)}\r\n\r\n${body}`);

@@ -118,6 +118,16 @@ test("no secret, path or host adds a line to a request", async (t) => {
   await state;
 });
 
+test("a secret of null is no secret", async (t) => {
+  const { client, server, expect } = await start(t, { secret: null });
+  const received = once(server, "request");
+  const state = client.holders("k");
+  const [{ headers }] = await received;
+  assert.deepEqual(Object.keys(headers), ["host", "content-type", "content-length"]);
+  (await expect("watch")).send(200, FREE);
+  await state;
+});
+
 test("a failed lookup is not blamed on the URL's scheme and port", async (t) => {
   const { client } = await start(t, { hosts: ["locks.invalid"] });
   t.mock.method(dns, "lookup", (name, _, callback) => callback(new Error(`getaddrinfo ENOTFOUND ${name}`)));
