@@ -6,6 +6,7 @@ import asyncio
 import gc
 import textwrap
 import threading
+import time
 import unittest
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, suppress
@@ -205,7 +206,7 @@ class Close(ServerTest):
             hold.renew_at = at
             broker.renewals.handle_timeout(at, hold)
 
-        until(lambda: ticket.loss)
+        until(lambda: ticket._engine.broker.is_closed)
         before = hold.lease_until
         ticket._engine.driver.order(make_due)
         until(lambda: hold.lease_until > before)
@@ -315,7 +316,7 @@ class Close(ServerTest):
         client = self.client(self.address)
         with client.acquire("k", **TERMS) as ticket:
             client.close()
-            until(lambda: ticket.loss)
+            until(lambda: client._engine.broker.is_closed)
             self.assertIs(ticket.release(), Released.RELEASED)
         self.assert_ends(client)
 
@@ -361,7 +362,7 @@ class Close(ServerTest):
             _driver.LATE_RELEASE_TIMEOUT = PATIENCE
             with contextlib.suppress(LockLost), client.acquire("k", **TERMS) as ticket:
                 client.close()
-                until(lambda: ticket.loss)
+                until(lambda: client._engine.broker.is_closed)
                 if not os.fork():
                     sys.exit()
                 assert os.wait()[1] == 0
@@ -370,6 +371,33 @@ class Close(ServerTest):
         """
         self.run_closing(program)
         self.assertFalse(self.other.holders("k"))
+
+    def test_call_sends_the_release_before_an_exit_without_handlers(self) -> None:
+        program = """
+            from ticketing_client import _client
+            _client.BRIEF_RELEASE = PATIENCE
+
+            def work(ticket, *_):
+                client.close()
+                until(lambda: client._engine.broker.is_closed)
+                client._engine.driver.order(lambda *_: time.sleep(0.1))
+
+            with contextlib.suppress(LockLost):
+                {call}
+            os._exit(0)
+        """
+        for call in ('client.with_lock("k", work)', 'with client.acquire("k", **TERMS) as ticket: work(ticket)'):
+            self.run_closing(program.format(call=call))
+            self.assertFalse(self.other.holders("k"))
+
+    def test_block_that_drops_its_ticket_after_the_close_raises_nothing(self) -> None:
+        client = self.client(self.address)
+        with client.acquire("k", **TERMS) as ticket:
+            client.close()
+            until(lambda: client._engine.broker.is_closed)
+            client._engine.driver.order(lambda *_: time.sleep(0.1))
+            ticket.drop()
+        self.assert_ends(client)
 
     def test_exit_does_not_wait_out_an_outage_for_the_release(self) -> None:
         program = f"""

@@ -9,6 +9,7 @@ import socket
 import sys
 import unittest
 from functools import partial
+from typing import Annotated
 from unittest import mock
 
 from support import TERMS, ServerTest
@@ -94,11 +95,14 @@ class Decorators(unittest.TestCase):
                 self.assertRaisesRegex(TypeError, "passes arguments", call, Child())
 
     @unittest.skipIf(sys.version_info < (3, 14), "annotations are evaluated at the definition")
-    def test_annotations_are_not_evaluated(self) -> None:
-        names = {}
-        source = "def total(self: Missing) -> missing.Decimal[int] | None: ..."
-        exec(compile(source, "jobs.py", "exec", dont_inherit=True), names)
-        self.assertIs(self.client.once("k", 1)(names["total"]).__wrapped__, names["total"])
+    def test_annotations_need_neither_a_value_nor_a_text(self) -> None:
+        for source in (
+            "def total(self: Missing) -> missing.Decimal[int] | None: ...",
+            "def total(limit: Annotated[int, f'at most {LIMIT}', dict(**{})] = 1): ...",
+        ):
+            names = {"Annotated": Annotated, "LIMIT": 9}
+            exec(compile(source, "jobs.py", "exec", dont_inherit=True), names)
+            self.assertIs(self.client.once("k", 1)(names["total"]).__wrapped__, names["total"])
 
     def test_a_second_function_is_refused(self) -> None:
         def define():

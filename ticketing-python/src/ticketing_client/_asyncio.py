@@ -14,6 +14,7 @@ from types import TracebackType
 from typing import TYPE_CHECKING, Any, Callable, TypeVar, cast, overload
 
 from ._base import (
+    BRIEF_RELEASE,
     BaseClient,
     BaseTicket,
     acquiring,
@@ -496,13 +497,17 @@ class AsyncTicket(BaseTicket):
         if limit == math.inf:
             await self.release()
         elif limit:
-            outcome, tell = _promise(raises=False)
-            self._engine.driver.ask(self._give_back, tell)
-            await asyncio.wait([outcome], timeout=limit)
-            if outcome.done():
-                unwrap(outcome.result())
+            await self._release_briefly()
         else:
             self.drop()
+
+    async def _release_briefly(self) -> Released:
+        """Releases the lock without waiting out an outage."""
+        self._invalidate()
+        outcome, tell = _promise(raises=False)
+        self._engine.driver.ask(self._give_back, tell)
+        await asyncio.wait([outcome], timeout=BRIEF_RELEASE)
+        return unwrap(outcome.result()) if outcome.done() else Released.UNCONFIRMED
 
     def _enter_task(self, statement: Statement | None) -> None:
         owner = _current_owner()
@@ -518,7 +523,8 @@ class AsyncTicket(BaseTicket):
     ) -> None:
         if self._leave_block(kind):
             try:
-                self._judge(await self.release(), error is not None)
+                outcome = await (self._release_briefly() if self._hold.is_kept else self.release())
+                self._judge(outcome, error is not None)
             except Rejected as refusal:
                 self._refused(refusal, error is not None)
 

@@ -55,7 +55,7 @@ T = TypeVar("T")
 C = TypeVar("C", bound="BaseClient")
 H = TypeVar("H", bound="Handle")
 
-BRIEF_RELEASE = 0.5  # how long a scoped call waits for its release after a signal
+BRIEF_RELEASE = 0.5  # how long a scoped call waits for its release after a signal, and a block after a close
 
 
 class Handle:
@@ -385,8 +385,8 @@ class BaseTicket(Handle):
             return False
         if kind is GeneratorExit or self._engine.driver.is_inherited:
             self.drop()  # a finalizer may be closing the generator, and can neither block nor await
-        elif self._hold.doubts or self._hold.is_kept:
-            self.drop()  # lets the lease expire if in doubt; after a close, an outage must not delay the caller
+        elif self._hold.doubts:
+            self.drop()  # lets the lease expire
             if kind is None:
                 self._check_signal()
         else:
@@ -470,7 +470,7 @@ class BaseTicket(Handle):
 
         After a signal, the outcome changes nothing and no server may be reachable, but the process may exit next.
         """
-        if self.loss in (Loss.NOT_HELD, Loss.CLOSED) or self._hold.doubts:
+        if self._hold.doubts or (self.loss in (Loss.NOT_HELD, Loss.CLOSED) and not self._hold.is_kept):
             return 0.0
         return BRIEF_RELEASE if self.loss or self._hold.is_signalled else math.inf
 

@@ -12,6 +12,7 @@ from types import TracebackType
 from typing import TYPE_CHECKING, Any, Callable, TypeVar, cast, overload
 
 from ._base import (
+    BRIEF_RELEASE,
     BaseClient,
     BaseTicket,
     acquiring,
@@ -454,9 +455,14 @@ class Ticket(BaseTicket):
             if limit == math.inf:
                 self.release()
             elif limit:
-                unwrap(self._engine.driver.wait(self._give_back, None, limit))
+                self._release_briefly()
             else:
                 self.drop()
+
+    def _release_briefly(self) -> Released:
+        """Releases the lock without waiting out an outage."""
+        self._invalidate()
+        return unwrap(self._engine.driver.wait(self._give_back, Released.UNCONFIRMED, BRIEF_RELEASE))
 
     def __enter__(self) -> Ticket:
         self._enter(_current_owner(), self._statement)
@@ -467,7 +473,8 @@ class Ticket(BaseTicket):
     ) -> None:
         if self._leave_block(kind):
             try:
-                self._judge(self.release(), error is not None)
+                outcome = self._release_briefly() if self._hold.is_kept else self.release()
+                self._judge(outcome, error is not None)
             except Rejected as refusal:
                 self._refused(refusal, error is not None)
 

@@ -379,7 +379,7 @@ def _parameters(function: Callable[..., object]) -> list[inspect.Parameter]:
     if sys.version_info >= (3, 14):  # an annotation may name what is not defined yet, or only for type checkers
         from annotationlib import Format
 
-        options["annotation_format"] = Format.STRING
+        options["annotation_format"] = Format.FORWARDREF
     try:
         return list(inspect.signature(function, **options).parameters.values())
     except ValueError:  # a built-in function may have no signature

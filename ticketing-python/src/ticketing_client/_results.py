@@ -296,9 +296,14 @@ class InsufficientLease(AcquireError):
     """
 
     def __init__(self, needed: float, left: float, token: int | None = None) -> None:
-        super().__init__(
-            f"insufficient lease: {left:.3f} s remaining, but min_work_budget requires {needed:g} s; use a longer lease"
-        )
+        if left > 0:
+            cause = f"{left:.3f} s remaining, but min_work_budget requires {needed:g} s; use a longer lease"
+        else:
+            cause = (
+                "the grant expired before the call took it, because the thread or event loop was blocked, the process "
+                "was paused, or the base protocol counted a long wait against the lease"
+            )
+        super().__init__(f"insufficient lease: {cause}")
         self.needed = needed
         self.left = left
         self.token = token

@@ -179,13 +179,14 @@ class Supervisor(Generic[T]):
         is_due = at >= self._cancel_again_at
         if self._is_working and not self._is_overdue and (is_due or at >= self._stop_by):
             self._is_overdue = True
-            log.warning(
-                "lock %r (token %d) is lost, but its cancelled work is still running; "
-                "from %d s after the loss, it is cancelled every second",
-                self._ticket.key,
-                self._ticket.token,
-                ROLLBACK_TIMEOUT,
-            )
+            if not self._ticket._hold.is_kept:  # the close logs work that keeps its lock
+                log.warning(
+                    "lock %r (token %d) is lost, but its cancelled work is still running; "
+                    "from %d s after the loss, it is cancelled every second",
+                    self._ticket.key,
+                    self._ticket.token,
+                    ROLLBACK_TIMEOUT,
+                )
         if is_due:
             self._cancel_again_at = at + CANCEL_INTERVAL
             self._cancel_overdue()
