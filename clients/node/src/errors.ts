@@ -60,7 +60,7 @@ export class TicketingError extends Error {
   }
 }
 
-const LOSSES = {
+export const LOSSES = {
   expired: "no renewal was confirmed in time",
   not_held: "the server no longer has the hold",
   max_hold: "the maximum hold was reached",

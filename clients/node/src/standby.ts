@@ -3,7 +3,7 @@
 
 import { Worker } from "node:worker_threads";
 import { IS_BUN } from "./runtime.js";
-import { createPage, type Hold, NOT_HELD, type Seat, seatsOf, validityOf } from "./seat.js";
+import { createPage, type Hold, type Seat, seatsOf } from "./seat.js";
 import { type FromStandby, ROUTE_INTERVAL_MS, type ToStandby } from "./standby-messages.js";
 import { PROGRAM } from "./standby-program.js";
 import { now } from "./time.js";
@@ -92,7 +92,7 @@ class Thread {
   #onPing(): void {
     const time = now();
     this.post({ type: "pong", time });
-    for (const standby of adopters) standby.dismissExpired(time);
+    for (const standby of adopters) standby.checkAdopted(time);
   }
 }
 
@@ -116,8 +116,8 @@ export class Standby {
   readonly #number = ++routes;
   readonly #transport: Transport;
   readonly #needsDefaultCas: boolean;
-  /** The seats of work that still runs although the client has started to close. */
-  readonly #adopted = new Set<Seat>();
+  /** The seats of work that still runs although the client has started to close, each with its check. */
+  readonly #adopted = new Map<Seat, (time: number) => void>();
   #isUser = false;
   #isClosed = false;
   #postedAt = -Infinity;
@@ -165,36 +165,28 @@ export class Standby {
 
   dismiss(seat: Seat): void {
     thread?.freeSeat(seat);
+    if (!this.#adopted.delete(seat)) return;
+    if (this.#adopted.size === 0) adopters.delete(this);
+    this.#leaveIfDone();
   }
 
   /**
-   * Leaves the renewal of a seat to the thread, because its client is closing (SC-4). Returns a function that ends it.
+   * Leaves the renewal of a seat to the thread, because its client is closing (SC-4). `check` must dismiss the seat
+   * once its hold has ended, as the work may never return.
    *
    * The renewal must not keep a process with hanging work alive. On the main thread, a pending connect would do so
    * even on a socket that is not referenced, whereas nothing in the thread does.
    */
-  adopt(seat: Seat): () => void {
-    this.#adopted.add(seat);
+  adopt(seat: Seat, check: (time: number) => void): void {
+    this.#adopted.set(seat, check);
     if (!adopters.has(this)) {
       adopters.add(this);
       this.#postRoute(now());
     }
-    return () => this.#dismissAdopted(seat);
   }
 
-  /** Dismisses the adopted seats whose holds have ended, as their work may never return. */
-  dismissExpired(time: number): void {
-    for (const seat of this.#adopted) {
-      if (validityOf(seat.state ?? BigInt(NOT_HELD)) <= time) this.#dismissAdopted(seat);
-    }
-  }
-
-  #dismissAdopted(seat: Seat): void {
-    // A seat that has been dismissed may belong to another client by now.
-    if (!this.#adopted.delete(seat)) return;
-    this.dismiss(seat);
-    if (this.#adopted.size === 0) adopters.delete(this);
-    this.#leaveIfDone();
+  checkAdopted(time: number): void {
+    for (const check of this.#adopted.values()) check(time);
   }
 
   #leaveIfDone(): void {

@@ -1,6 +1,6 @@
 /// <reference lib="esnext.disposable" preserve="true" />
 
-import { LockLostError, type LossReason } from "./errors.js";
+import { LOSSES, LockLostError, type LossReason } from "./errors.js";
 import { credentialFields, holdFields } from "./fields.js";
 import type { Terms } from "./options.js";
 import { longestRenewalTimeout, renewal, renewalDueAt } from "./renewal.js";
@@ -53,8 +53,8 @@ export class Ticket implements AsyncDisposable {
   #timer?: Timer;
   /** Where the standby finds the ticket, and leaves the results of its renewals. */
   #seat?: Seat;
-  /** Ends the renewal that the standby continues for running work after a close. */
-  #endAdoption?: () => void;
+  /** The seat after a close, while the standby renews it for running work. */
+  #adopted?: Seat;
   #subscription?: Subscription;
   #release?: Promise<ReleaseResult>;
   /** The release found the hold gone while the ticket should have been valid. */
@@ -172,7 +172,9 @@ export class Ticket implements AsyncDisposable {
   stop(): void {
     this.remainingMs();
     this.#end();
-    this.#endAdoption?.();
+    // Synchronous work may have kept the standby's checks from running.
+    if (this.#adopted) this.#checkAdopted(now());
+    this.#endAdoption();
   }
 
   /** @internal Makes a close warn of the ticket's work, until the result is removed. */
@@ -183,16 +185,41 @@ export class Ticket implements AsyncDisposable {
   /** The ticket ends, but the lease must not expire under work that is slow to stop (SC-4). */
   #onClosed(isScoped: boolean): void {
     if (isScoped && this.#seat) {
-      this.#endAdoption = this.#session.standby.adopt(this.#seat);
+      this.#session.standby.adopt(this.#seat, (time) => this.#checkAdopted(time));
+      this.#adopted = this.#seat;
       this.#seat = undefined;
     }
     this.#end("closed");
   }
 
+  /** The ticket and the call keep showing the close, so only a warning reveals a later loss. */
+  #checkAdopted(time: number): void {
+    const state = this.#adopted?.state;
+    if (state === undefined) return;
+    const validity = validityOf(state);
+    if (time < Math.min(validity, this.#holdUntil)) return;
+    this.#endAdoption();
+    const cause = LOSSES[validity === NOT_HELD ? "not_held" : this.#lapseOf(validity)];
+    const key = JSON.stringify(this.#terms.keys[0]);
+    this.#session.transport.warnings.log(
+      `work that is still running after the close has lost its lock on ${key}: ${cause}`,
+    );
+  }
+
+  #endAdoption(): void {
+    if (this.#adopted) this.#session.standby.dismiss(this.#adopted);
+    this.#adopted = undefined;
+  }
+
+  /** Returns which limit a hold with this validity reaches first. */
+  #lapseOf(validUntil: number): LossReason {
+    return this.#holdUntil <= validUntil ? "max_hold" : "expired";
+  }
+
   #remainingAt(time: number): number {
     if (time >= this.#renewalDueAt()) this.#readSeat();
     const left = Math.min(this.#validUntil, this.#holdUntil) - time;
-    if (left <= 0) this.#end(this.#holdUntil <= this.#validUntil ? "max_hold" : "expired");
+    if (left <= 0) this.#end(this.#lapseOf(this.#validUntil));
     return this.ended.aborted ? 0 : left;
   }
 

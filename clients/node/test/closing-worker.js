@@ -7,7 +7,14 @@ import { Client } from "ticketing-client";
 const [scenario, ...rest] = process.argv.slice(2);
 const [config, options] = rest.map((json) => JSON.parse(json));
 const print = (line) => writeSync(1, `${line}\n`);
-const client = new Client({ ...config, onWarning: (message) => print(`warning: ${message}`) });
+let onLoss = () => {};
+const client = new Client({
+  ...config,
+  onWarning(message) {
+    print(`warning: ${message}`);
+    if (message.includes("has lost its lock")) onLoss();
+  },
+});
 const endOfInput = () => text(process.stdin);
 const hang = () => new Promise(() => {});
 const threads = () => readdirSync("/proc/self/task");
@@ -39,6 +46,19 @@ const scenarios = {
       await client.close();
       await endOfInput();
     }),
+  /** The work blocks the event loop until the hold has passed its maximum. */
+  overrunning: () =>
+    client.withLock(
+      "k",
+      options,
+      closing(() => Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, options.maxHoldMs + 50)),
+    ),
+  async untilLoss() {
+    // Only a timer of the program keeps the process running.
+    const timer = setTimeout(() => {}, 30_000);
+    onLoss = () => clearTimeout(timer);
+    await scenarios.hanging();
+  },
   async besideBareTicket() {
     await Promise.all([client.acquire("bare"), scenarios.withLock()]);
   },

@@ -6,6 +6,9 @@ import { DUE, HEALTHY, runtime, scenariosOf, serve } from "./scenario.js";
 
 const run = scenariosOf("closing-worker.js");
 const STILL_RUNNING = /^warning: .*still running under "k"/;
+const LOST = 'warning: work that is still running after the close has lost its lock on "k": ';
+const losses = (lines) =>
+  lines.filter((line) => line.startsWith(LOST)).map((line) => line.slice(LOST.length));
 const advance = ({ respond }) => respond(200, { number: 0, token: 0 });
 
 /** Leaves each renewal due again immediately, and lets the work return after `count` of them. */
@@ -76,6 +79,20 @@ describe("after a close", { concurrency: 4, timeout: 120_000 }, () => {
       const seen = serve(mock, { acquire: ({ grant }) => grant(7n, 168), renew });
       assert.equal((await output).at(-1), "succeeded");
       assert.deepEqual(new Set(seen.map(({ op }) => op)), new Set(["acquire", "renew"]));
+    });
+  }
+
+  for (const [scenario, cause, options, renew] of [
+    ["untilLoss", "the server no longer has the hold", {}, ({ refuse }) => refuse(409, "not_held")],
+    ["untilLoss", "no renewal was confirmed in time", {}, () => {}],
+    ["untilLoss", "the maximum hold was reached", { maxHoldMs: 4000 }, ({ grant }) => grant(7n, 5)],
+    ["overrunning", "the maximum hold was reached", { maxHoldMs: 2000 }, () => {}],
+  ]) {
+    test(`one warning reveals that ${cause}: ${scenario}`, async (t) => {
+      const mock = await start(t);
+      const { output } = run(t, scenario, { urls: mock.urls }, { leaseMs: 9000, ...options });
+      serve(mock, { acquire: ({ grant }) => grant(7n, 7), renew, release: released });
+      assert.deepEqual(losses(await output), [cause]);
     });
   }
 
