@@ -142,8 +142,9 @@ class Overrun(CallTest):
             await self.advance(0)
             self.assertEqual(await self.advance(200), (1, 0))
             self.assert_held(self.other, "k")
-            self.assertEqual(await self.advance(200), (1, 1))
-            self.assertEqual(await self.advance(10.1), (2, 1))
+            # The lock is not lost, so the close's own warning stays the only one.
+            self.assertEqual(await self.advance(200), (1, 0))
+            self.assertEqual(await self.advance(10.1), (2, 0))
 
         self.check(scenario, kinds=[0])
 
