@@ -552,7 +552,7 @@ tests:
           - exp_labels: {severity: warning, job: ticketing, instance: a}
             exp_annotations:
               summary: "The cluster of a has two voters, so stopping either loses the quorum. Add a third."
-  # The manual's recipes, for two hours: a standby leader, a host that waits to take over a running job, replicas behind a
+  # The manual's recipes, for two hours: a candidate for leader, a host that waits to take over a running job, replicas behind a
   # migration, and queues for a CI environment and a device.
   - interval: 1m
     input_series:

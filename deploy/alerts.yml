@@ -89,7 +89,7 @@ groups:
           severity: warning
         annotations:
           summary: "Leases on {{ $labels.instance }} are expiring before release. Check for slow jobs or failed client hosts."
-      # A standby waits for hours by design, so this covers only the keys that a recording rule of your own selects: see
+      # A candidate for leader waits for hours by design, so this covers only the keys that a recording rule of your own selects: see
       # "Monitor" in docs/operating.md. The series already is a duration, so the alert needs no `for`.
       - alert: TicketingLongWait
         expr: key:lock_service_watched_wait:seconds > 600

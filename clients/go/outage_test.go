@@ -288,7 +288,7 @@ func TestLostTermsOfAllKeysShareALimitAndNameTheirKey(t *testing.T) {
 	})
 }
 
-func TestStandbyOutlastsTheLongestWaitWithoutAWarning(t *testing.T) {
+func TestCandidateOutlastsTheLongestWaitWithoutAWarning(t *testing.T) {
 	simulate(t, Config{}, func(m *mock) {
 		lines := m.captureLog()
 		resign := m.campaign(Options{})

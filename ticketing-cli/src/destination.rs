@@ -18,7 +18,7 @@ use crate::options::value_parsers::List;
 
 pub(crate) const SERVERS_VARIABLE: &str = "TICKETING_SERVERS";
 
-/// The connection settings of a client. Paths are absolute, because `run`'s guard changes its directory.
+/// The connection settings of a client. Paths are absolute, because `run`'s monitor changes its directory.
 #[derive(Clone)]
 pub(crate) struct Destination {
     pub(crate) addresses: Vec<String>,

@@ -53,10 +53,10 @@ static ALLOCATOR: CountingAllocator = CountingAllocator;
 
 fn main() -> ExitCode {
     let mut arguments = env::args_os().skip(1);
-    // Internal subcommands, which `run` and its guard use to start helper processes.
+    // Internal subcommands, which `run` and its monitor use to start helper processes.
     match arguments.next() {
-        Some(role) if role == run::guard::GUARD => return ExitCode::from(run::guard::main(arguments)),
-        Some(role) if role == run::guard::IDLE => return ExitCode::from(run::guard::idle()),
+        Some(role) if role == run::monitor::MONITOR => return ExitCode::from(run::monitor::main(arguments)),
+        Some(role) if role == run::monitor::IDLE => return ExitCode::from(run::monitor::idle()),
         Some(role) if role == run::start::START => return ExitCode::from(run::start::main(arguments)),
         _ => {}
     }

@@ -162,7 +162,7 @@ test("lost terms of all keys share a limit and name their key", async (t) => {
   assertWarnings(warnings, /^retrying campaign: .*disk full \(key "a\\"\\u001b"\)$/);
 });
 
-test("a standby outlasts the longest wait without a warning", async (t) => {
+test("a candidate outlasts the longest wait without a warning", async (t) => {
   const waits = [];
   const node = (operation) => {
     if (operation.op !== "acquire") return { released: true };

@@ -104,7 +104,7 @@ impl Client {
         let tls = tls::client(&tls)?;
         let has_secret = !secret.is_empty();
         let secret_advice = exit::secret_advice(&secret);
-        // If `run` hangs, as on a full pipe, its guard kills the work, and the lease must then expire.
+        // If `run` hangs, as on a full pipe, its monitor kills the work, and the lease must then expire.
         let builder = ticketing_tokio::ClientBuilder::new()
             .without_standby()
             .addresses(addresses)

@@ -179,7 +179,7 @@ pub(crate) fn seconds(span: Duration) -> String {
     format!("{} s", text.trim_end_matches('0').trim_end_matches('.'))
 }
 
-/// Returns how long before lease expiry SIGKILL is sent. A busy host needs time to wake the guard and deliver
+/// Returns how long before lease expiry SIGKILL is sent. A busy host needs time to wake the monitor and deliver
 /// the signal.
 pub(crate) fn kill_ahead(lease: Duration) -> Duration {
     (lease / 20).min(Duration::from_millis(100))

@@ -38,7 +38,7 @@ const HARMLESS: [Name; 2] = [Name::SIGWINCH, Name::SIGURG];
 
 const JOB_CONTROL: [Name; 4] = [Name::SIGTSTP, Name::SIGTTIN, Name::SIGTTOU, Name::SIGCONT];
 
-/// A signal that reaches both `run` and the guard within this time was sent to both, and counts once.
+/// A signal that reaches both `run` and the monitor within this time was sent to both, and counts once.
 const DUPLICATE_WINDOW: Duration = Duration::from_secs(1);
 
 /// A command that runs for this long after SIGHUP took it as a request to reload, not to exit.
@@ -104,7 +104,7 @@ impl fmt::Display for Signal {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Route {
     Direct,
-    Guard,
+    Monitor,
 }
 
 /// The last arrival of each signal.
@@ -130,7 +130,7 @@ pub(crate) struct Signals {
     /// Only while the command runs.
     job_control: Vec<(Name, Stream)>,
     child: Stream,
-    /// Signals that the guard received.
+    /// Signals that the monitor received.
     relayed: VecDeque<Signal>,
     recent: Recent,
     /// A signal has requested an exit.
@@ -200,7 +200,7 @@ impl Signals {
 
     fn poll(&mut self, context: &mut Context<'_>) -> Poll<(SignalEvent, Route)> {
         if let Some(signal) = self.relayed.pop_front() {
-            return Poll::Ready((SignalEvent::Forward(signal), Route::Guard));
+            return Poll::Ready((SignalEvent::Forward(signal), Route::Monitor));
         }
         for (signal, stream) in &mut self.forwarded {
             if stream.poll_recv(context).is_ready() {
@@ -238,7 +238,7 @@ impl Signals {
         }
     }
 
-    /// Queues a signal that the guard received, if it is one that `run` forwards.
+    /// Queues a signal that the monitor received, if it is one that `run` forwards.
     pub(crate) fn relay(&mut self, number: i32) {
         if self.forwarded.iter().any(|(signal, _)| signal.0 == number) {
             self.relayed.push_back(Signal(number));
@@ -268,16 +268,16 @@ mod tests {
     }
 
     #[test]
-    fn a_signal_sent_to_both_run_and_the_guard_counts_once() {
+    fn a_signal_sent_to_both_run_and_the_monitor_counts_once() {
         let (int, hup) = (Signal::INT, Signal::from(Name::SIGHUP));
         let mut recent = Recent::default();
         for (millis, signal, route, is_duplicate) in [
             (0, int, Route::Direct, false),
-            (1, hup, Route::Guard, false),
-            (2, int, Route::Guard, true),
+            (1, hup, Route::Monitor, false),
+            (2, int, Route::Monitor, true),
             (3, hup, Route::Direct, true),
-            (4, int, Route::Guard, false),
-            (5, int, Route::Guard, false),
+            (4, int, Route::Monitor, false),
+            (5, int, Route::Monitor, false),
             (1005, int, Route::Direct, false),
         ] {
             let now = Instant::from_origin(Duration::from_millis(millis));

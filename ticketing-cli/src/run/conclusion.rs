@@ -7,9 +7,9 @@ use nix::sys::signal::Signal;
 use ticketing_tokio::now;
 
 use super::context::{End, Run};
-use super::guard::Guard;
 use super::hold::{HoldEnd, MinimumHold};
 use super::lifecycle::{Cause, State};
+use super::monitor::Monitor;
 use super::once::JobRun;
 use super::processes::list;
 use super::work::{self, Leftovers};
@@ -29,7 +29,7 @@ impl Run<'_> {
         held: Held,
         job: Option<JobRun<'_>>,
         end: &work::End,
-        guard: &Guard,
+        monitor: &Monitor,
         signals: &mut Signals,
         fields: &mut ReportFields,
     ) -> End {
@@ -56,7 +56,7 @@ impl Run<'_> {
             if MinimumHold::new(&held, self.plan).is_pending() {
                 stop_message.take().inspect(|message| self.warn(message));
             }
-            self.hold_and_release(held, end, guard, signals, fields).await
+            self.hold_and_release(held, end, monitor, signals, fields).await
         };
         self.report_leftovers(end);
         stop_message.inspect(|message| self.warn(message));
@@ -110,13 +110,13 @@ impl Run<'_> {
         &self,
         held: Held,
         end: &work::End,
-        guard: &Guard,
+        monitor: &Monitor,
         signals: &mut Signals,
         fields: &mut ReportFields,
     ) -> bool {
         let hold = MinimumHold::new(&held, self.plan);
         let work_ended = now();
-        let hold_end = self.hold(&held, &hold, end, guard, signals).await;
+        let hold_end = self.hold(&held, &hold, end, monitor, signals).await;
         let was_protected = hold.was_held_at(work_ended);
         let is_early = hold_end != Some(HoldEnd::Elapsed) && !hold.remaining().is_zero();
         fields.lost = was_protected.then_some(false);
@@ -165,7 +165,7 @@ impl Run<'_> {
         held: &Held,
         hold: &MinimumHold<'_>,
         end: &work::End,
-        guard: &Guard,
+        monitor: &Monitor,
         signals: &mut Signals,
     ) -> Option<HoldEnd> {
         if held.is_lost() || !hold.is_pending() {
@@ -180,7 +180,7 @@ impl Run<'_> {
             let left = seconds(hold.remaining());
             self.detail(&format!("the command exited; holding the lock for another {left}"));
         }
-        Some(hold.finish(guard, signals).await)
+        Some(hold.finish(monitor, signals).await)
     }
 
     pub(super) async fn release(&self, held: Held, signals: &mut Signals) -> Outcome {

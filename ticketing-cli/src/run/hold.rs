@@ -11,7 +11,7 @@ use ticketing_proto::limits::MAX_LEASE;
 use ticketing_tokio::{CallError, Instant, now};
 use tokio::time::{sleep, timeout};
 
-use super::guard::Guard;
+use super::monitor::Monitor;
 use crate::clock::sleep_interval;
 use crate::lock::client::Held;
 use crate::lock::plan::Plan;
@@ -89,16 +89,16 @@ impl<'a> MinimumHold<'a> {
     }
 
     /// Waits out the rest of the minimum hold after the command has exited.
-    pub(super) async fn finish(&self, guard: &Guard, signals: &mut Signals) -> HoldEnd {
+    pub(super) async fn finish(&self, monitor: &Monitor, signals: &mut Signals) -> HoldEnd {
         tokio::select! {
             biased;
             _ = signals.next_terminating() => HoldEnd::Interrupted,
-            end = self.watch(guard) => end,
+            end = self.watch(monitor) => end,
             never = self.renew_repeatedly() => match never {},
         }
     }
 
-    async fn watch(&self, guard: &Guard) -> HoldEnd {
+    async fn watch(&self, monitor: &Monitor) -> HoldEnd {
         let mut reported = Instant::ORIGIN;
         loop {
             let now = now();
@@ -116,7 +116,7 @@ impl<'a> MinimumHold<'a> {
                 };
             }
             if valid_until > reported {
-                guard.note_renewal(valid_until);
+                monitor.note_renewal(valid_until);
                 reported = valid_until;
             }
             sleep(sleep_interval(now, self.until.min(valid_until))).await;

@@ -1,4 +1,4 @@
-//! The deadlines for stopping the command, shared by `run`, its guard and the command's launcher.
+//! The deadlines for stopping the command, shared by `run`, its monitor and the command's launcher.
 
 use std::time::Duration;
 

@@ -1,6 +1,6 @@
 //! The state machine that decides when the command's processes are stopped, and knows why its work ended.
 //!
-//! `run` and its guard each have a copy, and pass each other every [`Input`] with its time before they act on it. Inputs
+//! `run` and its monitor each have a copy, and pass each other every [`Input`] with its time before they act on it. Inputs
 //! can cross in the pipes, so the copies may get them in different orders. The tests list the pairs whose order matters.
 
 use std::process::ExitStatus;

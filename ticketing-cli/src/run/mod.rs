@@ -3,19 +3,19 @@
 //! # Processes
 //!
 //! ```text
-//! run ── guard ── command ── descendants
+//! run ── monitor ── command ── descendants
 //! ```
 //!
-//! - **The guard** ([`guard`]) is this binary, started before the acquire and told of the grant first. It is
+//! - **The monitor** ([`monitor`]) is this binary, started before the acquire and told of the grant first. It is
 //!   a subreaper, so no descendant of the command can leave its subtree, and it has no children exactly when
 //!   the work has ended. It polls a clock that includes suspend, and sends SIGTERM and SIGKILL. It notifies
 //!   `run` before signalling a live command, so `run` can distinguish expiry (exit code 79) from a normal
 //!   exit however late it is scheduled.
-//! - **`run`** ([`work`]) takes over if the guard is killed or stopped, and is a subreaper for that purpose.
+//! - **`run`** ([`work`]) takes over if the monitor is killed or stopped, and is a subreaper for that purpose.
 //!   When the command exits, both wait for the remaining processes or terminate them ([`target`]), and `run`
 //!   releases the lock. SIGKILL can take time, so it waits for that until the lease expires.
 //! - **The command** ([`start`]) also starts as this binary, and calls `exec` directly to preserve inherited
-//!   signal state ([`crate::dispositions`]). Its process group ID is the guard's pid. `run` reaps the guard last, so
+//!   signal state ([`crate::dispositions`]). Its process group ID is the monitor's pid. `run` reaps the monitor last, so
 //!   the ID cannot be reused while it may still be signalled.
 //!
 //! Both supervisors run the state machine in [`lifecycle`], which times the signals and decides the result.
@@ -25,20 +25,20 @@
 //!
 //! # Renewal
 //!
-//! The client in `run` renews the lease, and `run` sends each confirmed expiry to the guard. The guard never
-//! renews. If `run` freezes or is cut off, the guard therefore acts on the last confirmed lease. A refused
+//! The client in `run` renews the lease, and `run` sends each confirmed expiry to the monitor. The monitor never
+//! renews. If `run` freezes or is cut off, the monitor therefore acts on the last confirmed lease. A refused
 //! renewal stops the command immediately. Once the lease has caused SIGTERM, a late renewal does not
 //! postpone SIGKILL.
 //!
 //! # If `run` is killed
 //!
-//! The guard sees EOF on its pipe and terminates the command and its descendants, unless `run` was waiting for
-//! the background work of a successful command: that keeps its time to finish. Once they are dead, the guard
+//! The monitor sees EOF on its pipe and terminates the command and its descendants, unless `run` was waiting for
+//! the background work of a successful command: that keeps its time to finish. Once they are dead, the monitor
 //! records a job's result and releases the lock ([`release`]), retrying during a leader election. Addresses,
-//! secret, request ID and TLS options reach the guard through the pipe, never through arguments or the
+//! secret, request ID and TLS options reach the monitor through the pipe, never through arguments or the
 //! environment, and its core dumps are disabled.
 //!
-//! If the guard is killed too, the kernel kills the command's process group ([`system::kill_on_close`]).
+//! If the monitor is killed too, the kernel kills the command's process group ([`system::kill_on_close`]).
 //!
 //! # Job control
 //!
@@ -52,12 +52,12 @@ pub(crate) mod args;
 mod conclusion;
 mod context;
 mod executable;
-pub(crate) mod guard;
 mod hold;
 mod job;
 mod lease;
 mod lifecycle;
 mod mistakes;
+pub(crate) mod monitor;
 mod once;
 mod pipe;
 mod processes;
@@ -83,11 +83,11 @@ use tokio::sync::Notify;
 
 use self::args::RunArgs;
 use self::context::{End, Run, end_after_signal, is_job_in_foreground};
-use self::guard::Guard;
 use self::hold::MinimumHold;
 use self::job::PlannedJob;
 use self::lease::{CLEAN_UP, Deadlines};
 use self::lifecycle::{LeftoverRule, Lifecycle};
+use self::monitor::Monitor;
 use self::once::JobRun;
 use self::processes::ProcessTable;
 use self::reaper::Reaper;
@@ -131,13 +131,13 @@ pub(crate) fn run(args: &RunArgs) -> Result<u8, Failure> {
         let mut signals = Signals::install()
             .map_err(|error| Failure::internal(format_args!("cannot install signal handlers: {error}")))?;
         let client = Client::new(&destination, args.lock.base_protocol)?;
-        // Before the guard starts: older kernels apply this only to later children.
+        // Before the monitor starts: older kernels apply this only to later children.
         let is_subreaper = system::adopt_orphans().is_ok();
-        let (guard, launch) = io::pipe()
-            .and_then(|(reader, writer)| Ok((Guard::start(reader)?, writer)))
-            .map_err(|error| Failure::internal(format_args!("cannot start the guard process: {error}")))?;
-        let reaper = Reaper::new(guard.pid());
-        let processes = Processes { guard, launch, reaper: &reaper, is_subreaper };
+        let (monitor, launch) = io::pipe()
+            .and_then(|(reader, writer)| Ok((Monitor::start(reader)?, writer)))
+            .map_err(|error| Failure::internal(format_args!("cannot start the monitor process: {error}")))?;
+        let reaper = Reaper::new(monitor.pid());
+        let processes = Processes { monitor, launch, reaper: &reaper, is_subreaper };
         tokio::select! {
             end = run.run_to_completion(&client, processes, &mut signals, &mut fields) => Ok(end),
             never = reaper.run() => match never {},
@@ -165,7 +165,7 @@ pub(crate) fn run(args: &RunArgs) -> Result<u8, Failure> {
 
 /// The handles on the processes below `run`.
 struct Processes<'a> {
-    guard: Guard,
+    monitor: Monitor,
     /// The pipe that starts the command.
     launch: PipeWriter,
     reaper: &'a Reaper,
@@ -188,12 +188,12 @@ impl Run<'_> {
             granted_until = held.valid_until();
             let plan = held.fallback.unwrap_or(self.plan);
             let deadlines = Deadlines::of(granted_until, plan.lease, plan.grace);
-            processes.guard.send_lock(deadlines, &self.release_request(held));
+            processes.monitor.send_lock(deadlines, &self.release_request(held));
         };
         let held = match acquisition.acquire(client, signals, fields, send_lock).await {
             Ok(held) => held,
             Err(failure) => {
-                processes.guard.end();
+                processes.monitor.end();
                 return match failure {
                     AcquireFailure::Code(code) => End::Code(code),
                     AcquireFailure::Signal(signal) => end_after_signal(signal),
@@ -204,7 +204,7 @@ impl Run<'_> {
             self.plan = fixed;
             self.detail("the server cannot renew, so the lease is fixed");
         }
-        let end = match self.check_job(&held, &processes.guard, &mut granted_until, signals, fields).await {
+        let end = match self.check_job(&held, &processes.monitor, &mut granted_until, signals, fields).await {
             Continue(job) => {
                 self.work_and_conclude(held, job, granted_until, &mut processes, signals, fields).await
             }
@@ -213,7 +213,7 @@ impl Run<'_> {
                 end
             }
         };
-        processes.guard.end();
+        processes.monitor.end();
         // The shell also received the Ctrl-C, but aborts its script only if `run` dies by SIGINT.
         if signals.has_interrupt && is_job_in_foreground() { End::Interrupted(Interrupt::OfJob) } else { end }
     }
@@ -236,7 +236,7 @@ impl Run<'_> {
             never = self.record_slow_stop(&held, job.as_mut(), &lease_stop) => match never {},
         };
         match result {
-            Ok(end) => self.conclude(held, job, &end, &processes.guard, signals, fields).await,
+            Ok(end) => self.conclude(held, job, &end, &processes.monitor, signals, fields).await,
             Err(failure) => {
                 if let Some(job) = &mut job {
                     self.record_failure(&held, job, "internal error").await;
@@ -260,12 +260,12 @@ impl Run<'_> {
         }
     }
 
-    /// Runs the command. `valid_until` is the end of the lease as the guard knows it.
+    /// Runs the command. `valid_until` is the end of the lease as the monitor knows it.
     async fn work(
         &self,
         held: &Held,
         valid_until: Instant,
-        Processes { guard, launch, reaper, is_subreaper }: &mut Processes<'_>,
+        Processes { monitor, launch, reaper, is_subreaper }: &mut Processes<'_>,
         signals: &mut Signals,
         lease_stop: &Notify,
     ) -> Result<work::End, Failure> {
@@ -275,9 +275,9 @@ impl Run<'_> {
                  support and /proc mounted for this PID namespace",
             );
         }
-        let command = guard
+        let command = monitor
             .wait_until_ready()
-            .map_err(|error| Failure::internal(format_args!("the guard process failed: {error}")))?;
+            .map_err(|error| Failure::internal(format_args!("the monitor process failed: {error}")))?;
         let terminal = Terminal::open();
         let foreground = terminal.as_ref().is_some_and(|terminal| terminal.is_foreground(getpgrp()))
             && terminal::should_start_in_foreground();
@@ -298,11 +298,11 @@ impl Run<'_> {
             .handle_job_control()
             .map_err(|error| Failure::internal(format_args!("cannot install signal handlers: {error}")))?;
         let lifecycle = Lifecycle::new(self.deadlines(valid_until), valid_until);
-        let mut work = Work::new(command, guard, reaper, lifecycle, held, terminal);
+        let mut work = Work::new(command, monitor, reaper, lifecycle, held, terminal);
         work.follow_renewal();
         // This fails only if the process has been killed, which `finish` then reports.
         drop(start::launch(launch, &self.command, &info, self.deadlines(held.valid_until()), foreground));
-        let on_success = |guard: &Guard| self.share_success(held, guard);
+        let on_success = |monitor: &Monitor| self.share_success(held, monitor);
         let rule =
             LeftoverRule { time: self.args.grace.unwrap_or(CLEAN_UP), is_work: !self.args.stop_leftovers };
         work.finish(rule, signals, lease_stop, on_success, &|text| self.warn(text))

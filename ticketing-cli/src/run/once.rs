@@ -1,6 +1,6 @@
 //! Runs the command as a job. The core's [`Scope`] decides what to check before the command and what to record after it.
 //!
-//! `run` acquires and releases the lock itself, and its guard times the signals, as for any other command.
+//! `run` acquires and releases the lock itself, and its monitor times the signals, as for any other command.
 
 mod record;
 
@@ -17,24 +17,24 @@ use tokio::time::sleep;
 pub(super) use self::record::JobRun;
 use super::context::{End, Run, end_after_signal};
 use super::executable::check_executable;
-use super::guard::Guard;
 use super::job::PlannedJob;
+use super::monitor::Monitor;
 use crate::exit;
 use crate::lock::client::Held;
 use crate::lock::report::{JobResult, ReportFields};
 use crate::lock::signals::Signals;
 
-/// How often the guard learns of renewals while no command runs.
+/// How often the monitor learns of renewals while no command runs.
 const FOLLOW_INTERVAL: Duration = Duration::from_millis(50);
 
 impl Run<'_> {
     /// Checks whether the job, if there is one, is due. Breaks with how `run` exits if the command must not start.
     ///
-    /// `until` is the end of the lease as the guard knows it.
+    /// `until` is the end of the lease as the monitor knows it.
     pub(super) async fn check_job(
         &self,
         held: &Held,
-        guard: &Guard,
+        monitor: &Monitor,
         until: &mut Instant,
         signals: &mut Signals,
         fields: &mut ReportFields,
@@ -57,8 +57,8 @@ impl Run<'_> {
                 received = Some(signal);
                 None
             }
-            // The guard stops a command whose lease is about to expire, even one that has not started.
-            () = self.follow_renewals(held, guard, until) => None,
+            // The monitor stops a command whose lease is about to expire, even one that has not started.
+            () = self.follow_renewals(held, monitor, until) => None,
             action = self.drive(held, &mut job) => action,
         };
         let outcome = match (action, unstartable) {
@@ -88,11 +88,11 @@ impl Run<'_> {
                 return Continue(None);
             }
             (Some(ScopeAction::Start { checkpoint, .. }), None) => {
-                guard.note_job(number);
+                monitor.note_job(number);
                 self.report_due(planned);
                 fields.result = Some(JobResult::Failed);
                 fields.checkpoint = checkpoint.filter(|_| options.is_at_most_once);
-                // Only the guard knows whether the command exits in time, however late `run` learns of that.
+                // Only the monitor knows whether the command exits in time, however late `run` learns of that.
                 let never = Instant::from_origin(Duration::MAX);
                 let validity = ScopeInput::Validity { signal_at: never, until: never, loss: Loss::Expired };
                 job.scope.handle_input(now(), validity);
@@ -186,12 +186,12 @@ impl Run<'_> {
         }
     }
 
-    /// Passes renewals on to the guard. Returns when the guard is due to stop the command.
-    async fn follow_renewals(&self, held: &Held, guard: &Guard, until: &mut Instant) {
+    /// Passes renewals on to the monitor. Returns when the monitor is due to stop the command.
+    async fn follow_renewals(&self, held: &Held, monitor: &Monitor, until: &mut Instant) {
         while now() < self.deadlines(*until).term_at {
             if held.valid_until() > *until {
                 *until = held.valid_until();
-                guard.note_renewal(*until);
+                monitor.note_renewal(*until);
             }
             sleep(FOLLOW_INTERVAL).await;
         }

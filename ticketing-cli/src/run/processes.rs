@@ -28,8 +28,9 @@ const PID_BITS: u32 = 22;
 /// The most process names in one message.
 pub(super) const MAX_NAMES: usize = 10;
 
-/// The name of a guard process. It must not match `pkill -f ticketing`, which would kill both supervisors.
-pub(super) const GUARD_NAME: &CStr = c"lock-guard";
+/// The name of a monitor process. It must not match `pkill -f ticketing`, which would kill both supervisors.
+/// It is the same in every version, because an outer `run` recognizes a nested one by it.
+pub(super) const MONITOR_NAME: &CStr = c"lock-guard";
 
 /// A set of signals as `/proc` shows it, with bit 0 for signal 1.
 pub(super) type SignalMask = u64;

@@ -67,18 +67,18 @@ pub(super) fn reap(child: Pid) -> Option<ExitStatus> {
     Some(ExitStatus::from_raw(status.as_raw()))
 }
 
-/// Reaps the children of `run`, except the guard, whose pid reserves the command's process group ID.
+/// Reaps the children of `run`, except the monitor, whose pid reserves the command's process group ID.
 #[derive(Debug)]
 pub(super) struct Reaper {
-    guard: Pid,
+    monitor: Pid,
     command: Cell<Option<Pid>>,
     /// The command's status, and whether it [led a group](leads_work_group).
     exit: Cell<Option<(ExitStatus, bool)>>,
 }
 
 impl Reaper {
-    pub(super) const fn new(guard: Pid) -> Self {
-        Self { guard, command: Cell::new(None), exit: Cell::new(None) }
+    pub(super) const fn new(monitor: Pid) -> Self {
+        Self { monitor, command: Cell::new(None), exit: Cell::new(None) }
     }
 
     /// Reaps children as they exit.
@@ -92,7 +92,7 @@ impl Reaper {
         pending().await
     }
 
-    /// Keeps the exit status of `command`, which becomes a child of `run` if the guard dies.
+    /// Keeps the exit status of `command`, which becomes a child of `run` if the monitor dies.
     pub(super) fn watch(&self, command: Pid) {
         self.command.set(Some(command));
     }
@@ -100,8 +100,8 @@ impl Reaper {
     /// Reaps the children that have exited. Returns the command's exit if it has ever been among them.
     pub(super) fn reap_all(&self) -> Option<(ExitStatus, bool)> {
         while let Ok(Some((child, _))) = peek() {
-            if child == self.guard {
-                // `peek` would return the dead guard forever.
+            if child == self.monitor {
+                // `peek` would return the dead monitor forever.
                 self.other_children().into_iter().for_each(|child| self.reap(child));
                 if let Some(command) = self.command.get() {
                     self.reap(command);
@@ -124,9 +124,9 @@ impl Reaper {
         }
     }
 
-    /// Returns the pids and process groups of `run` and of its children other than the guard.
+    /// Returns the pids and process groups of `run` and of its children other than the monitor.
     ///
-    /// Until the guard begins to exit, the command started none of them. They come from a script that ended
+    /// Until the monitor begins to exit, the command started none of them. They come from a script that ended
     /// with `exec ticketing run`, or are orphans in a container.
     pub(super) fn unrelated(&self) -> Vec<Pid> {
         let children = self.other_children().into_iter();
@@ -135,7 +135,7 @@ impl Reaper {
 
     fn other_children(&self) -> Vec<Pid> {
         let mut children = ProcessTable::open().map_or_default(|table| table.children(getpid()));
-        children.retain(|&child| child != self.guard);
+        children.retain(|&child| child != self.monitor);
         children
     }
 }

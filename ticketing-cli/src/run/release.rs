@@ -1,6 +1,6 @@
-//! Lets the guard record a job's result and release the lock if `run` is killed.
+//! Lets the monitor record a job's result and release the lock if `run` is killed.
 //!
-//! The data is sent through the guard's pipe, because other users could read arguments or environment
+//! The data is sent through the monitor's pipe, because other users could read arguments or environment
 //! variables.
 
 use std::ffi::OsString;
@@ -41,7 +41,7 @@ pub(crate) struct ReleaseRequest {
 impl ReleaseRequest {
     /// Releases the lock, blocking until that is confirmed or the client gives up. First records a job's `result`.
     pub(crate) fn release(self, result: Option<Report>) {
-        // The guard has no stderr, and an unconfirmed release ends with the lease.
+        // The monitor has no stderr, and an unconfirmed release ends with the lease.
         drop(block_on(async {
             let client = Client::new(&self.destination, self.base_protocol)?;
             if let Some((report, request_id)) = result.zip(self.request_id) {

@@ -1,6 +1,6 @@
 //! Starts the command.
 //!
-//! The guard creates the command's process as another instance of this binary, which waits on a pipe. `run`
+//! The monitor creates the command's process as another instance of this binary, which waits on a pipe. `run`
 //! sends the command only when both supervisors know the pid. The process then takes the terminal, checks the
 //! clock and that `run` is alive, and calls `exec`.
 

@@ -1,4 +1,4 @@
-//! The processes that `run` and its guard signal.
+//! The processes that `run` and its monitor signal.
 
 use std::cell::Cell;
 use std::collections::{BTreeSet, HashSet};
@@ -11,7 +11,7 @@ use rustix::process::{Signal, kill_process_group};
 
 use super::lease::StopSignal;
 use super::lifecycle::Lifecycle;
-use super::processes::{GUARD_NAME, Name, Process, ProcessTable};
+use super::processes::{MONITOR_NAME, Name, Process, ProcessTable};
 use crate::system::Handle;
 
 /// The command, its process group and its descendants.
@@ -20,12 +20,12 @@ use crate::system::Handle;
 /// command's [groups](Self::groups), and otherwise also every descendant.
 #[derive(Debug)]
 pub(super) struct Target {
-    /// The guard's pid, which stays reserved because `run` reaps the guard last.
+    /// The monitor's pid, which stays reserved because `run` reaps the monitor last.
     group: Pid,
     command: Pid,
     /// The command may leave the group, as an interactive shell does. `None` without pidfds.
     handle: Option<Handle>,
-    /// The subreaper above the command: the guard or, after its death, `run`.
+    /// The subreaper above the command: the monitor or, after its death, `run`.
     root: Pid,
     /// The pids and process groups of children of `root` that the command did not start.
     unrelated: Vec<Pid>,
@@ -35,14 +35,14 @@ pub(super) struct Target {
 }
 
 impl Target {
-    /// `command` must be a child of `guard` that has not yet been told to start.
-    pub(super) fn new(guard: Pid, command: Pid, lifecycle: Lifecycle) -> Self {
+    /// `command` must be a child of `monitor` that has not yet been told to start.
+    pub(super) fn new(monitor: Pid, command: Pid, lifecycle: Lifecycle) -> Self {
         let handle = Handle::open(command).ok();
         Self {
-            group: guard,
+            group: monitor,
             command,
             handle,
-            root: guard,
+            root: monitor,
             unrelated: Vec::new(),
             lifecycle,
             live_member: Cell::new(None),
@@ -57,7 +57,7 @@ impl Target {
         self.command
     }
 
-    /// Records that the caller has inherited the guard's children, in addition to its `unrelated` ones.
+    /// Records that the caller has inherited the monitor's children, in addition to its `unrelated` ones.
     pub(super) fn adopt(&mut self, unrelated: Vec<Pid>) {
         self.root = getpid();
         self.unrelated = unrelated;
@@ -142,8 +142,8 @@ impl Target {
         let mut covered = HashSet::new();
         let mut unasked = Vec::new();
         self.visit_descendants(|process| {
-            // A nested `run` passes its own signal on to everything below its guard.
-            if process.is_named(GUARD_NAME) {
+            // A nested `run` passes its own signal on to everything below its monitor.
+            if process.is_named(MONITOR_NAME) {
                 return false;
             }
             if self.is_reached_by_send(process)
@@ -290,9 +290,9 @@ impl Target {
 
     /// Returns whether a child of the root is the command or one of its descendants.
     fn is_related(&self, child: Pid) -> bool {
-        let is_guard = child == self.group;
+        let is_monitor = child == self.group;
         let is_unrelated = |id: &Pid| *id == child || getpgid(Some(child)) == Ok(*id);
-        !is_guard && !self.unrelated.iter().any(is_unrelated)
+        !is_monitor && !self.unrelated.iter().any(is_unrelated)
     }
 
     fn members(&self) -> Vec<Process> {

@@ -1,4 +1,4 @@
-//! Supervises the running command: waits for its exit, forwards signals, and enforces the lease if the guard
+//! Supervises the running command: waits for its exit, forwards signals, and enforces the lease if the monitor
 //! cannot.
 
 use std::collections::BTreeSet;
@@ -17,9 +17,9 @@ use tokio::sync::Notify;
 use tokio::task::yield_now;
 use tokio::time::sleep;
 
-use super::guard::{Guard, GuardState};
 use super::lease::{LINGER, StopSignal};
 use super::lifecycle::{Input, LeftoverRule, Lifecycle, State};
+use super::monitor::{Monitor, MonitorState};
 use super::processes::{Moment, Name, Process, list};
 use super::reaper::{Change, Reaper, change};
 use super::requests::{ExitRequest, ends_wait};
@@ -82,11 +82,11 @@ pub(crate) enum Interrupt {
 /// A running command.
 #[derive(Debug)]
 pub(crate) struct Work<'a> {
-    guard: &'a mut Guard,
+    monitor: &'a mut Monitor,
     reaper: &'a Reaper,
     held: &'a Held,
     target: Target,
-    /// The last result of [`Reaper::unrelated`] from before the guard began to exit.
+    /// The last result of [`Reaper::unrelated`] from before the monitor began to exit.
     unrelated: Vec<Pid>,
     terminal: Option<Terminal>,
     /// The origin of the last SIGINT that `run` received.
@@ -120,19 +120,19 @@ impl<'a> Work<'a> {
     /// Takes charge of `command`, which has not started yet.
     pub(super) fn new(
         command: Pid,
-        guard: &'a mut Guard,
+        monitor: &'a mut Monitor,
         reaper: &'a Reaper,
         lifecycle: Lifecycle,
         held: &'a Held,
         terminal: Option<Terminal>,
     ) -> Self {
         reaper.watch(command);
-        // The command has no descendants yet, and it stays below the guard until that has died.
+        // The command has no descendants yet, and it stays below the monitor until that has died.
         let unrelated = reaper.unrelated();
-        let unrelated = (guard.state() != GuardState::Dead).then_some(unrelated);
+        let unrelated = (monitor.state() != MonitorState::Dead).then_some(unrelated);
         Self {
-            target: Target::new(guard.pid(), command, lifecycle),
-            guard,
+            target: Target::new(monitor.pid(), command, lifecycle),
+            monitor,
             reaper,
             held,
             unrelated: unrelated.unwrap_or_else(|| vec![getpgrp()]),
@@ -152,7 +152,7 @@ impl<'a> Work<'a> {
         rule: LeftoverRule,
         signals: &mut Signals,
         lease_stop: &Notify,
-        on_success: impl FnOnce(&Guard),
+        on_success: impl FnOnce(&Monitor),
         warn: &impl Fn(&str),
     ) -> io::Result<End> {
         let status = match self.wait(signals, lease_stop, warn).await {
@@ -182,7 +182,7 @@ impl<'a> Work<'a> {
         }
         self.share(Input::WindDown(rule));
         if self.state().has_succeeded() {
-            on_success(self.guard);
+            on_success(self.monitor);
         }
         let others = self.sweep(signals, lease_stop, warn).await;
         let state = self.state();
@@ -199,7 +199,7 @@ impl<'a> Work<'a> {
             failed_after_ctrl_c,
             seen_at,
             others,
-            stopped: mem::take(&mut self.guard.signalled),
+            stopped: mem::take(&mut self.monitor.signalled),
             is_incomplete: matches!(state, State::Incomplete(_)),
             out_of_reach: self.out_of_reach,
         })
@@ -212,7 +212,7 @@ impl<'a> Work<'a> {
         lease_stop: &Notify,
         warn: &impl Fn(&str),
     ) -> io::Result<ExitStatus> {
-        let mut missed_guard = false;
+        let mut missed_monitor = false;
         loop {
             let state = self.observe(signals);
             if self.state() == State::Terminated {
@@ -221,10 +221,10 @@ impl<'a> Work<'a> {
             if let Some(status) = self.target.lifecycle.status() {
                 return Ok(status);
             }
-            if state == GuardState::Dead {
+            if state == MonitorState::Dead {
                 self.observe_stop()?;
             }
-            if let Some(signal) = self.guard.suspended.take() {
+            if let Some(signal) = self.monitor.suspended.take() {
                 self.follow_stop(signal).await;
                 continue;
             }
@@ -242,25 +242,25 @@ impl<'a> Work<'a> {
                      start `ticketing run` as that user",
                 );
             }
-            let guarded = state == GuardState::Running;
-            if !guarded && !mem::replace(&mut missed_guard, true) {
-                warn("the guard process was killed or stopped; enforcing the lease without it");
+            let monitored = state == MonitorState::Running;
+            if !monitored && !mem::replace(&mut missed_monitor, true) {
+                warn("the monitor process was killed or stopped; enforcing the lease without it");
             }
             self.follow_lock();
             let now = now();
             let act = self.target.lifecycle.poll_signal(now);
             let has_exited = self.target.has_command_exited();
             match act {
-                Some(StopSignal::Term) if guarded => {}
+                Some(StopSignal::Term) if monitored => {}
                 // The command exited by itself, and its status decides what else must exit.
                 Some(_) if has_exited && self.state() != State::Terminated => {}
                 Some(act) => self.enforce(now, act),
                 None => {}
             }
-            // Only the guard can collect the command's status. Only a pidfd shows an exit before that.
+            // Only the monitor can collect the command's status. Only a pidfd shows an exit before that.
             let may_have_exited = has_exited || !system::TRACKS_DESCENDANTS;
-            if state == GuardState::Stopped && (may_have_exited || act == Some(StopSignal::Kill)) {
-                self.guard.resume();
+            if state == MonitorState::Stopped && (may_have_exited || act == Some(StopSignal::Kill)) {
+                self.monitor.resume();
             }
             match self.next_signal(signals, now).await {
                 Some(SignalEvent::Forward(signal)) => self.forward(signal),
@@ -270,15 +270,15 @@ impl<'a> Work<'a> {
         }
     }
 
-    /// Reads the guard's events and, if the guard is dead, takes over as the command's parent.
-    fn observe(&mut self, signals: &mut Signals) -> GuardState {
+    /// Reads the monitor's events and, if the monitor is dead, takes over as the command's parent.
+    fn observe(&mut self, signals: &mut Signals) -> MonitorState {
         self.update_unrelated();
-        let state = self.guard.state();
-        self.guard
+        let state = self.monitor.state();
+        self.monitor
             .read_events(&mut self.target.lifecycle)
             .into_iter()
             .for_each(|signal| signals.relay(signal));
-        if state == GuardState::Dead {
+        if state == MonitorState::Dead {
             self.target.adopt(self.unrelated.clone());
             if let Some((status, has_own_group)) = self.reaper.reap_all()
                 && self.target.lifecycle.status().is_none()
@@ -290,21 +290,21 @@ impl<'a> Work<'a> {
                 self.share(Input::OwnGroup(false));
             }
             self.target.kill_idle();
-            self.guard.is_childless = !self.target.has_adopted_children();
+            self.monitor.is_childless = !self.target.has_adopted_children();
         }
         state
     }
 
     /// Records which children of `run` the command did not start.
     ///
-    /// The kernel passes the command's orphans to `run` as soon as the guard begins to exit, which is before
-    /// `run` can wait for it. New children are therefore recorded only if the guard is not exiting after they
-    /// were listed. If `hidepid` hides the guard, they count as the command's, which is safe for the lock.
+    /// The kernel passes the command's orphans to `run` as soon as the monitor begins to exit, which is before
+    /// `run` can wait for it. New children are therefore recorded only if the monitor is not exiting after they
+    /// were listed. If `hidepid` hides the monitor, they count as the command's, which is safe for the lock.
     fn update_unrelated(&mut self) {
         let current = self.reaper.unrelated();
         // Some sandboxes, such as gVisor, report no process flags.
-        if Process::read(self.guard.pid()).is_some_and(|guard| !guard.is_exiting)
-            && self.guard.state() != GuardState::Dead
+        if Process::read(self.monitor.pid()).is_some_and(|monitor| !monitor.is_exiting)
+            && self.monitor.state() != MonitorState::Dead
         {
             self.unrelated = current;
         } else {
@@ -313,24 +313,24 @@ impl<'a> Work<'a> {
         }
     }
 
-    /// Checks whether the command has stopped, in place of a dead guard. Fails if it is not a child of `run`.
+    /// Checks whether the command has stopped, in place of a dead monitor. Fails if it is not a child of `run`.
     fn observe_stop(&mut self) -> nix::Result<()> {
         let command = self.target.command();
         if change(command, WaitIdOptions::EXITED | WaitIdOptions::NOWAIT) == Err(Errno::ECHILD) {
             return Err(Errno::ECHILD);
         }
         if let Ok(Some(Change::Stopped(signal))) = change(command, WaitIdOptions::STOPPED) {
-            self.guard.suspended = Some(signal);
+            self.monitor.suspended = Some(signal);
         }
         Ok(())
     }
 
-    /// Waits for a signal. Returns `None` on an event from the guard, or when the deadlines need another
+    /// Waits for a signal. Returns `None` on an event from the monitor, or when the deadlines need another
     /// check.
     async fn next_signal(&self, signals: &mut Signals, now: Instant) -> Option<SignalEvent> {
         tokio::select! {
             event = signals.next() => Some(event),
-            () = self.guard.changed() => None,
+            () = self.monitor.changed() => None,
             () = sleep(self.target.lifecycle.sleep_interval(now)) => None,
         }
     }
@@ -343,13 +343,13 @@ impl<'a> Work<'a> {
     fn share(&mut self, input: Input) {
         let now = now();
         self.target.lifecycle.handle_input(now, input);
-        self.guard.share(now, input);
+        self.monitor.share(now, input);
     }
 
-    /// Sends a signal of the schedule in the guard's place.
+    /// Sends a signal of the schedule in the monitor's place.
     fn enforce(&mut self, now: Instant, act: StopSignal) {
         if let Some(input) = self.target.lifecycle.announcement(now, act) {
-            self.guard.signalled.extend(self.target.names_reached_by(act));
+            self.monitor.signalled.extend(self.target.names_reached_by(act));
             self.share(input);
         }
         self.target.apply(act);
@@ -500,15 +500,15 @@ impl<'a> Work<'a> {
         let mut announce_at = Some(now() + LINGER);
         loop {
             let state = self.observe(signals);
-            if state == GuardState::Stopped {
-                self.guard.resume();
+            if state == MonitorState::Stopped {
+                self.monitor.resume();
             }
             self.follow_lock();
             // Read the clock first, so that after a pause an exit is seen before the deadline that followed it.
             let now = now();
-            let is_finished = self.target.confirm_finished(self.guard.is_childless);
+            let is_finished = self.target.confirm_finished(self.monitor.is_childless);
             if is_finished {
-                // The guard reports before it signals, so this finds a signal that has just ended the processes.
+                // The monitor reports before it signals, so this finds a signal that has just ended the processes.
                 self.observe(signals);
             }
             if has_waited && self.state() == State::Waiting {
@@ -531,7 +531,7 @@ impl<'a> Work<'a> {
                 warn(&format!("waiting for the processes that the command left running{names}"));
             }
             let act = self.target.lifecycle.poll_signal(now);
-            if let Some(act) = act.filter(|&act| act == StopSignal::Kill || state == GuardState::Dead) {
+            if let Some(act) = act.filter(|&act| act == StopSignal::Kill || state == MonitorState::Dead) {
                 self.enforce(now, act);
             }
             if matches!(self.state(), State::Incomplete(_)) {

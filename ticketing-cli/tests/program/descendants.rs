@@ -10,7 +10,7 @@ use nix::sys::signal::{Signal, kill, killpg};
 use nix::unistd::Pid;
 
 use crate::support::{
-    Evidence, Running, Server, Wire, concurrently, eventually, guard_of, pid, process_state, reset_signals,
+    Evidence, Running, Server, Wire, concurrently, eventually, monitor_of, pid, process_state, reset_signals,
     stop,
 };
 
@@ -100,8 +100,8 @@ impl Job {
         !matches!(process_state(self.worker(name)), None | Some('Z' | 'X'))
     }
 
-    fn guard(&self) -> Pid {
-        guard_of(&self.run.0)
+    fn monitor(&self) -> Pid {
+        monitor_of(&self.run.0)
     }
 
     fn exit(&mut self, code: u8) {
@@ -176,8 +176,8 @@ fn lease_expiry_stops_all_descendants_without_either_supervisor() {
     let faults: [fn(&Job); 4] = [
         |_| (),
         |job| job.run.stop(),
-        |job| stop(job.guard()),
-        |job| kill(job.guard(), Signal::SIGKILL).expect("the guard exists"),
+        |job| stop(job.monitor()),
+        |job| kill(job.monitor(), Signal::SIGKILL).expect("the monitor exists"),
     ];
     concurrently(faults, |fault| {
         let mut job = Job::start(&["--lease", "12"]);
@@ -201,7 +201,7 @@ fn a_lost_lock_stops_all_descendants() {
 fn killing_run_or_whole_process_groups_stops_all_descendants() {
     for (kills_run, kills_command) in [(true, false), (false, true), (true, true)] {
         let job = Job::start(&[]);
-        for (group, is_killed) in [(job.guard(), kills_command), (pid(&job.run.0), kills_run)] {
+        for (group, is_killed) in [(job.monitor(), kills_command), (pid(&job.run.0), kills_run)] {
             if is_killed {
                 killpg(group, Signal::SIGKILL).expect("the group exists");
             }
@@ -211,20 +211,20 @@ fn killing_run_or_whole_process_groups_stops_all_descendants() {
 }
 
 #[test]
-fn a_failed_command_leaves_nothing_after_its_guard_was_killed_or_stopped() {
+fn a_failed_command_leaves_nothing_after_its_monitor_was_killed_or_stopped() {
     for signal in [Signal::SIGKILL, Signal::SIGSTOP] {
         let mut job = Job::start(&[]);
-        kill(job.guard(), signal).expect("the guard exists");
+        kill(job.monitor(), signal).expect("the monitor exists");
         job.exit(3);
         job.assert_stopped_before_the_next_grant();
         job.assert_exits(3);
     }
 }
 
-/// A guard that is exiting adopts no orphans, so they reach `run` before it can wait for the guard. That
+/// A monitor that is exiting adopts no orphans, so they reach `run` before it can wait for the monitor. That
 /// interval is short, hence the repetition.
 #[test]
-fn a_command_that_fails_while_its_guard_exits_leaves_nothing() {
+fn a_command_that_fails_while_its_monitor_exits_leaves_nothing() {
     // Each round takes the 2 s for which leftover processes may finish by themselves.
     concurrently(0..5, |_| {
         let server = Server::start();
@@ -232,7 +232,7 @@ fn a_command_that_fails_while_its_guard_exits_leaves_nothing() {
             let evidence = Evidence::new();
             let script = "setsid sh -c 'echo up > up; exec sleep 60' & read line; exit 3";
             let mut run = start_script(&server, &evidence, &[], script);
-            kill(guard_of(&run.0), Signal::SIGKILL).expect("the guard exists");
+            kill(monitor_of(&run.0), Signal::SIGKILL).expect("the monitor exists");
             drop(run.0.stdin.take());
             assert_eq!(run.code(), Some(3));
             assert!(!is_working(&evidence), "the work outlived `run`");
@@ -242,9 +242,9 @@ fn a_command_that_fails_while_its_guard_exits_leaves_nothing() {
 
 #[test]
 fn a_successful_command_may_leave_daemons() {
-    for guard_signal in [None, Some(Signal::SIGKILL), Some(Signal::SIGSTOP)] {
+    for monitor_signal in [None, Some(Signal::SIGKILL), Some(Signal::SIGSTOP)] {
         let mut job = Job::start(&[]);
-        kill(job.guard(), guard_signal).expect("the guard exists");
+        kill(job.monitor(), monitor_signal).expect("the monitor exists");
         job.exit(0);
         assert_eq!(job.run.code(), Some(0));
         job.assert_daemons_survive();
@@ -262,22 +262,22 @@ fn daemons_survive_if_run_is_killed_after_the_command_succeeded() {
 
 #[test]
 fn children_that_run_inherited_from_a_script_are_not_signalled() {
-    for guard_signal in [None, Some(Signal::SIGKILL)] {
+    for monitor_signal in [None, Some(Signal::SIGKILL)] {
         let mut job = Job::start_after("sh worker sibling - & setsid sh worker service - &", &[]);
         assert!(job.is_alive("sibling") && job.is_alive("service"));
-        kill(job.guard(), guard_signal).expect("the guard exists");
+        kill(job.monitor(), monitor_signal).expect("the monitor exists");
         job.exit(3);
         job.assert_exits(3);
-        assert!(job.is_alive("sibling") && job.is_alive("service"), "{guard_signal:?}");
+        assert!(job.is_alive("sibling") && job.is_alive("service"), "{monitor_signal:?}");
     }
 }
 
 #[test]
-fn the_guard_does_not_match_a_kill_by_the_name_of_the_program() {
+fn the_monitor_does_not_match_a_kill_by_the_name_of_the_program() {
     let (server, evidence) = (Server::start(), Evidence::new());
     let run = start_script(&server, &evidence, &[], "echo up > up; read line");
     for file in ["comm", "cmdline"] {
-        let name = fs::read_to_string(format!("/proc/{}/{file}", guard_of(&run.0))).expect("it exists");
+        let name = fs::read_to_string(format!("/proc/{}/{file}", monitor_of(&run.0))).expect("it exists");
         assert!(name.starts_with("lock-guard") && !name.contains("ticketing"), "{name:?}");
     }
 }
@@ -287,21 +287,22 @@ fn the_process_group_dies_if_both_supervisors_are_killed() {
     let (server, evidence) = (Server::start(), Evidence::new());
     let run = start_script(&server, &evidence, &[], "trap '' HUP IO TERM; sleep 600 & echo up > up; wait");
     run.stop();
-    kill(guard_of(&run.0), Signal::SIGKILL).expect("the guard exists");
+    kill(monitor_of(&run.0), Signal::SIGKILL).expect("the monitor exists");
     run.signal(Signal::SIGKILL);
     eventually("the work stops", || !is_working(&evidence));
 }
 
 #[test]
-fn a_stopped_guard_resumes_when_run_is_killed() {
+fn a_stopped_monitor_resumes_when_run_is_killed() {
     let (server, evidence) = (Server::start(), Evidence::new());
-    // The outer guard adopts the inner one, so the kernel sees no orphaned process group to resume.
+    // The outer monitor adopts the inner one, so the kernel sees no orphaned process group to resume.
     let outer = server.run(&["outer", "sh", "-c", r#""$@" & echo $! > inner; read line"#, "sh"]);
     let outer = [outer.get_program()].into_iter().chain(outer.get_args());
     let outer: Vec<&str> = outer.map(|word| word.to_str().expect("UTF-8")).collect();
     let _outer = start_script(&server, &evidence, &outer, "echo $PPID > up; exec sleep 600");
-    let [guard, run] = ["up", "inner"].map(|name| Pid::from_raw(evidence.line(name).parse().expect("a pid")));
-    stop(guard);
+    let [monitor, run] =
+        ["up", "inner"].map(|name| Pid::from_raw(evidence.line(name).parse().expect("a pid")));
+    stop(monitor);
     kill(run, Signal::SIGKILL).expect("it exists");
     eventually("the work stops", || !is_working(&evidence));
 }

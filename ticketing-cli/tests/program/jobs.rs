@@ -405,7 +405,7 @@ fn a_forced_repeat_runs_under_the_lock_and_records_nothing() {
 }
 
 #[test]
-fn the_guard_records_the_failure_of_a_killed_run_before_it_releases() {
+fn the_monitor_records_the_failure_of_a_killed_run_before_it_releases() {
     for (options, number) in [("--once 2", 1), ("--once 2 --at-most-once", 2)] {
         let jobs = Jobs::start(&[]);
         jobs.number("--once 1");
@@ -428,7 +428,7 @@ fn a_signal_after_the_command_has_succeeded_does_not_undo_the_job() {
 }
 
 #[test]
-fn the_guard_records_the_success_of_a_killed_run_with_its_due_time() {
+fn the_monitor_records_the_success_of_a_killed_run_with_its_due_time() {
     let jobs = Jobs::start(&[]);
     let before = Timestamp::now().as_second();
     jobs.signal_after_success("--once 1 --expect-next 1h", Signal::SIGKILL);
@@ -531,7 +531,7 @@ fn a_job_fails_if_its_background_work_is_stopped() {
 }
 
 #[test]
-fn the_guard_records_whether_the_background_work_of_a_killed_run_finished() {
+fn the_monitor_records_whether_the_background_work_of_a_killed_run_finished() {
     let finished = json!(["ok", 1, null, null]);
     let stopped = json!(["failed", 0, 1, "background work was stopped"]);
     concurrently([(60, finished), (8, stopped)], |(grace, summary)| {

@@ -12,7 +12,7 @@ use nix::sys::signal::{Signal, kill, killpg};
 use nix::unistd::Pid;
 
 use crate::support::{
-    Evidence, Reply, Running, Server, Wire, alive, eventually, guard_of, pid, process_state, stderr, stop,
+    Evidence, Reply, Running, Server, Wire, alive, eventually, monitor_of, pid, process_state, stderr, stop,
     ticketing,
 };
 
@@ -130,13 +130,13 @@ fn killing_run_releases_the_lock_once_the_group_is_dead() {
         command.process_group(0);
         let mut run = Running::spawn(command);
         eventually("a first beat", || evidence.read("beats").contains('\n'));
-        let guard = guard_of(&run.0);
+        let monitor = monitor_of(&run.0);
         run.signal(Signal::SIGKILL);
         run.wait();
         // The lease is far longer than the test's timeout, so a grant proves a release.
         let granted = wait_for_the_lock(&server, &evidence);
         assert!(last_beat(&evidence) < granted);
-        eventually("the guard's end", || !alive("__guard").iter().any(|(pid, _)| *pid == guard));
+        eventually("the monitor's end", || !alive("__monitor").iter().any(|(pid, _)| *pid == monitor));
     };
     free("env");
     free("setsid");
@@ -149,20 +149,20 @@ fn killing_run_before_the_command_starts_releases_the_lock() {
     let mut command = ticketing("run");
     let mut run = Running::spawn_piped(command.args(["-v", "-s", &address, "k", "--", "sleep", "60"]));
     let (mut server, owner) = Wire::accept_acquire_of_k(&listener);
-    // Stopping the guard keeps the command from starting.
-    let guard = guard_of(&run.0);
-    stop(guard);
+    // Stopping the monitor keeps the command from starting.
+    let monitor = monitor_of(&run.0);
+    stop(monitor);
     server.grant_k(7, owner);
     let mut text = BufReader::new(run.0.stderr.take().expect("a pipe")).lines();
     assert!(text.any(|line| line.expect("UTF-8").contains("k acquired")));
     run.signal(Signal::SIGKILL);
     run.wait();
-    kill(guard, Signal::SIGCONT).expect("the guard is there");
+    kill(monitor, Signal::SIGCONT).expect("the monitor is there");
     assert_eq!(Wire::accept_release_of_k(&listener), 7);
 }
 
 #[test]
-fn the_guard_completes_the_release_if_run_is_killed() {
+fn the_monitor_completes_the_release_if_run_is_killed() {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
     let address = listener.local_addr().expect("an address").to_string();
     let mut command = ticketing("run");
@@ -196,7 +196,7 @@ fn killing_run_stops_the_command_before_the_lease_expires() {
 }
 
 #[test]
-fn the_guard_survives_a_kill_of_the_process_group_of_run() {
+fn the_monitor_survives_a_kill_of_the_process_group_of_run() {
     let server = Server::start();
     let evidence = Evidence::new();
     let [up, term] = ["up", "term"].map(|name| evidence.text(name));
@@ -217,28 +217,28 @@ fn the_guard_survives_a_kill_of_the_process_group_of_run() {
 }
 
 #[test]
-fn a_guard_killed_during_the_wait_prevents_the_command_and_frees_the_lock() {
+fn a_monitor_killed_during_the_wait_prevents_the_command_and_frees_the_lock() {
     let (server, evidence) = (Server::start(), Evidence::new());
     let mut holder = Wire::connect(&server.address(), b"");
     holder.acquire(0, 250, 1, "k");
     let token = holder.acquired("k").1.expect("the key is free");
     let mut run =
         Running::spawn_piped(&mut server.run(&["-w", "200", "k", "--", "touch", &evidence.text("ran")]));
-    let guard = guard_of(&run.0);
-    kill(guard, Signal::SIGKILL).expect("the guard exists");
-    eventually("the guard exits", || process_state(guard) == Some('Z'));
+    let monitor = monitor_of(&run.0);
+    kill(monitor, Signal::SIGKILL).expect("the monitor exists");
+    eventually("the monitor exits", || process_state(monitor) == Some('Z'));
     holder.release(token, "k");
     assert_eq!(holder.released("k"), b'R');
 
     assert_eq!(run.code(), Some(70));
-    assert!(run.stderr().contains("the guard process failed"));
+    assert!(run.stderr().contains("the monitor process failed"));
     assert!(!evidence.path("ran").exists());
     holder.acquire(0, 1, 2, "k");
     assert_eq!(holder.acquired("k").0, b'A');
 }
 
 #[test]
-fn a_freeze_during_the_guards_startup_is_no_failure_of_the_guard() {
+fn a_freeze_during_the_monitors_startup_is_no_failure_of_the_monitor() {
     for (lease, code) in [("60", 0), ("5", 79)] {
         let (server, evidence) = (Server::start(), Evidence::new());
         let mut holder = Wire::connect(&server.address(), b"");
@@ -246,16 +246,16 @@ fn a_freeze_during_the_guards_startup_is_no_failure_of_the_guard() {
         let token = holder.acquired("k").1.expect("the key is free");
         let arguments = ["-w", "200", "--lease", lease, "k", "--", "touch", &evidence.text("ran")];
         let mut run = Running::spawn_piped(&mut server.run(&arguments));
-        let guard = guard_of(&run.0);
-        kill(guard, Signal::SIGSTOP).expect("the guard exists");
+        let monitor = monitor_of(&run.0);
+        kill(monitor, Signal::SIGSTOP).expect("the monitor exists");
         holder.release(token, "k");
         assert_eq!(holder.released("k"), b'R');
-        // Nothing shows when `run` has begun to wait for the guard.
+        // Nothing shows when `run` has begun to wait for the monitor.
         sleep(Duration::from_secs(1));
         run.signal(Signal::SIGSTOP);
         sleep(Duration::from_secs(6));
         run.signal(Signal::SIGCONT);
-        kill(guard, Signal::SIGCONT).expect("the guard exists");
+        kill(monitor, Signal::SIGCONT).expect("the monitor exists");
         assert_eq!(run.code(), Some(code), "{}", run.stderr());
         assert_eq!(evidence.path("ran").exists(), code == 0);
     }
@@ -300,13 +300,13 @@ fn killing_a_waiter_frees_its_queue_slot() {
 }
 
 #[test]
-fn a_stopped_guard_does_not_hide_the_exit_of_the_command() {
+fn a_stopped_monitor_does_not_hide_the_exit_of_the_command() {
     let (server, evidence) = (Server::start(), Evidence::new());
     let script = format!("echo up > '{}'; read line; exit 3", evidence.text("up"));
     let mut command = server.run(&["k", "sh", "-c", &script]);
     let mut run = Running::spawn_piped(command.stdin(std::process::Stdio::piped()));
     evidence.line("up");
-    kill(guard_of(&run.0), Signal::SIGSTOP).expect("the guard is there");
+    kill(monitor_of(&run.0), Signal::SIGSTOP).expect("the monitor is there");
     drop(run.0.stdin.take());
     assert_eq!(run.code(), Some(3));
 }
@@ -314,16 +314,16 @@ fn a_stopped_guard_does_not_hide_the_exit_of_the_command() {
 #[test]
 fn either_supervisor_enforces_the_lease_alone() {
     let server = Server::start();
-    let runs = ["run", "guard"].map(|stopped| {
+    let runs = ["run", "monitor"].map(|stopped| {
         let evidence = Evidence::new();
         let script = format!("echo $$ > '{}'; exec sleep 600", evidence.text("pid"));
         let run =
             Running::spawn(server.run(&["--lease", "7", "--budget", "0", stopped, "sh", "-c", &script]));
         let command = Pid::from_raw(evidence.line("pid").parse().expect("a pid"));
-        let supervisor = if stopped == "run" { pid(&run.0) } else { guard_of(&run.0) };
-        if cfg!(portable) && stopped == "guard" {
+        let supervisor = if stopped == "run" { pid(&run.0) } else { monitor_of(&run.0) };
+        if cfg!(portable) && stopped == "monitor" {
             // `run` resumes it immediately, so the stop cannot be observed.
-            kill(supervisor, Signal::SIGSTOP).expect("the guard is there");
+            kill(supervisor, Signal::SIGSTOP).expect("the monitor is there");
         } else {
             stop(supervisor);
         }
@@ -376,11 +376,11 @@ fn a_command_keeps_its_exit_code_if_run_notices_after_expiry() {
 
 #[test]
 #[ignore = "slow: waits for a 20 s lease to expire"]
-fn run_enforces_the_lease_if_the_guard_is_killed() {
+fn run_enforces_the_lease_if_the_monitor_is_killed() {
     let server = Server::start();
     let evidence = Evidence::new();
     let (mut run, end) = start(&server, &evidence, "0.2", &[]);
-    kill(guard_of(&run.0), Signal::SIGKILL).expect("the guard is there");
+    kill(monitor_of(&run.0), Signal::SIGKILL).expect("the monitor is there");
     let granted = wait_for_the_lock(&server, &evidence);
     assert!(last_beat(&evidence) < end.min(granted));
     assert_eq!(run.code(), Some(79));
@@ -389,17 +389,17 @@ fn run_enforces_the_lease_if_the_guard_is_killed() {
 
 #[test]
 #[ignore = "slow: waits for a 20 s lease to expire"]
-fn run_enforces_the_lease_if_the_guard_is_stopped() {
+fn run_enforces_the_lease_if_the_monitor_is_stopped() {
     let server = Server::start();
     let evidence = Evidence::new();
     let (mut run, end) = start(&server, &evidence, "0.2", &[]);
-    stop(guard_of(&run.0));
+    stop(monitor_of(&run.0));
     assert_eq!(run.code(), Some(79));
     assert!(last_beat(&evidence) < end);
 }
 
 #[test]
-fn the_guard_survives_signals_to_the_command_group() {
+fn the_monitor_survives_signals_to_the_command_group() {
     let server = Server::start();
     let evidence = Evidence::new();
     let script =
@@ -407,8 +407,8 @@ fn the_guard_survives_signals_to_the_command_group() {
     let mut run =
         Running::spawn(server.run(&["--lease", "250", "--grace", "0.2", "k", "--", "sh", "-c", &script]));
     evidence.line("up");
-    let guard = guard_of(&run.0);
-    let group = Pid::from_raw(-guard.as_raw());
+    let monitor = monitor_of(&run.0);
+    let group = Pid::from_raw(-monitor.as_raw());
     for signal in
         [Signal::SIGTERM, Signal::SIGINT, Signal::SIGHUP, Signal::SIGQUIT, Signal::SIGTSTP, Signal::SIGUSR1]
     {
@@ -416,8 +416,8 @@ fn the_guard_survives_signals_to_the_command_group() {
     }
     run.signal(Signal::SIGKILL);
     run.wait();
-    eventually("the guard ends the command and itself", || {
-        !alive("__guard").iter().any(|(pid, _)| *pid == guard)
+    eventually("the monitor ends the command and itself", || {
+        !alive("__monitor").iter().any(|(pid, _)| *pid == monitor)
     });
 }
 
@@ -447,13 +447,13 @@ fn the_lock_is_released_only_when_all_of_the_group_are_dead() {
     let hog = Pid::from_raw(evidence.line("hog").parse().expect("a pid"));
     let mut waiter = Wire::connect(&server.address(), b"");
     waiter.acquire(60, 1, 1, "k");
-    // Without its guard, `run` itself terminates the leftover processes.
-    kill(guard_of(&run.0), Signal::SIGKILL).expect("the guard is there");
+    // Without its monitor, `run` itself terminates the leftover processes.
+    kill(monitor_of(&run.0), Signal::SIGKILL).expect("the monitor is there");
     run.signal(Signal::SIGUSR2);
     assert_eq!(waiter.acquired("k").0, b'A');
     let state = process_state(hog);
     assert_matches!(state, None | Some('Z' | 'X'), "when the lock was free");
-    // Only a subreaper inherits the command's status from a dead guard.
+    // Only a subreaper inherits the command's status from a dead monitor.
     assert_eq!(run.code(), Some(if cfg!(portable) { 70 } else { 128 + Signal::SIGUSR2 as i32 }));
 }
 
@@ -546,63 +546,63 @@ fn run_leaves_no_process_behind() {
     let script = format!("echo up > '{}'; exec sleep 60", evidence.text("up"));
     let mut run = Running::spawn(server.run(&["k", "--", "sh", "-c", &script]));
     evidence.line("up");
-    let guard = guard_of(&run.0);
+    let monitor = monitor_of(&run.0);
     run.signal(Signal::SIGTERM);
     assert_eq!(run.code(), Some(143));
-    eventually("the guard exits", || matches!(process_state(guard), None | Some('Z')));
+    eventually("the monitor exits", || matches!(process_state(monitor), None | Some('Z')));
 }
 
 #[test]
-fn run_waits_a_second_for_its_guard_to_exit() {
+fn run_waits_a_second_for_its_monitor_to_exit() {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
     let address = listener.local_addr().expect("an address").to_string();
     let mut run = Running::spawn_piped(ticketing("run").args(["-s", &address, "-w", "60", "k", "true"]));
     let (mut server, owner) = Wire::accept_acquire_of_k(&listener);
-    let guard = guard_of(&run.0);
+    let monitor = monitor_of(&run.0);
     server.grant_k(7, owner);
     let token = server.read_release_of_k();
-    stop(guard);
+    stop(monitor);
     let confirmed = Instant::now();
     server.peer.send_reply(&Reply::Released { token, key: b"k".to_vec() });
     let code = run.code();
     let waited = confirmed.elapsed();
     // The kernel may have resumed the orphan already.
-    _ = kill(guard, Signal::SIGCONT);
+    _ = kill(monitor, Signal::SIGCONT);
     assert_eq!(code, Some(0));
     assert!(waited >= Duration::from_secs(1), "{waited:?}");
 }
 
 #[test]
 #[cfg(target_os = "linux")]
-fn run_reaps_its_guard() {
+fn run_reaps_its_monitor() {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
     let address = listener.local_addr().expect("an address").to_string();
     let evidence = Evidence::new();
-    let [run_file, guard_file] = ["run", "guard"].map(|name| evidence.text(name));
+    let [run_file, monitor_file] = ["run", "monitor"].map(|name| evidence.text(name));
     // Like PID 1 of many containers, `sleep` adopts orphans and never reaps them.
     let mut init = ticketing_testkit::cluster::isolated_command("sh".as_ref());
     init.args(["-c", &format!("\"$0\" \"$@\" & echo $! > '{run_file}'; exec sleep 600")]);
     init.arg(crate::support::program()).args(["run", "-s", &address, "-w", "60", "k", "sh", "-c"]);
-    init.arg(format!("echo $PPID > '{guard_file}'"));
+    init.arg(format!("echo $PPID > '{monitor_file}'"));
     // SAFETY: `prctl` is async-signal-safe.
     unsafe { init.pre_exec(|| Ok(nix::sys::prctl::set_child_subreaper(true)?)) };
     let _init = Running::spawn(init);
     let (mut server, owner) = Wire::accept_acquire_of_k(&listener);
     server.grant_k(7, owner);
     let token = server.read_release_of_k();
-    let [run, guard] =
-        ["run", "guard"].map(|name| Pid::from_raw(evidence.line(name).parse().expect("a pid")));
-    // A guard that is already dead cannot outlast the time for which `run` waits.
-    kill(guard, Signal::SIGKILL).expect("the guard exists");
-    eventually("the guard exits", || process_state(guard) == Some('Z'));
+    let [run, monitor] =
+        ["run", "monitor"].map(|name| Pid::from_raw(evidence.line(name).parse().expect("a pid")));
+    // A monitor that is already dead cannot outlast the time for which `run` waits.
+    kill(monitor, Signal::SIGKILL).expect("the monitor exists");
+    eventually("the monitor exits", || process_state(monitor) == Some('Z'));
     server.peer.send_reply(&Reply::Released { token, key: b"k".to_vec() });
     eventually("run exits", || process_state(run) == Some('Z'));
-    assert_eq!(process_state(guard), None);
+    assert_eq!(process_state(monitor), None);
 }
 
 #[test]
 fn internal_subcommands_fail_when_invoked_directly() {
-    for role in ["__guard", "__start"] {
+    for role in ["__monitor", "__start"] {
         let status = Command::new(env!("CARGO_BIN_EXE_ticketing")).arg(role).status().expect("it starts");
         assert!(!status.success(), "{role}");
     }
@@ -611,7 +611,7 @@ fn internal_subcommands_fail_when_invoked_directly() {
 #[test]
 #[cfg(not(portable))]
 #[ignore = "needs root, for a mount namespace and another user"]
-fn a_guard_that_cannot_start_names_the_step_and_its_error() {
+fn a_monitor_that_cannot_start_names_the_step_and_its_error() {
     let server = Server::start();
     let evidence = Evidence::new();
     // The copy is for a user who cannot reach the build directory. No other process has that user's ID.

@@ -9,7 +9,7 @@ use nix::unistd::Pid;
 
 use crate::input::assert_exit;
 use crate::support::{
-    Evidence, Running, Server, Wire, concurrently, eventually, eventually_within, guard_of, pid,
+    Evidence, Running, Server, Wire, concurrently, eventually, eventually_within, monitor_of, pid,
     process_state, program, reset_signals,
 };
 
@@ -118,8 +118,8 @@ fn a_forwarded_request_to_exit_is_the_only_signal() {
 #[cfg(not(portable))]
 fn one_supervisor_alone_sends_no_second_sigterm() {
     let mut stop = Stop::start(&[], SCRIPT);
-    let guard = guard_of(&stop.run.0);
-    kill(guard, Signal::SIGKILL).expect("the guard exists");
+    let monitor = monitor_of(&stop.run.0);
+    kill(monitor, Signal::SIGKILL).expect("the monitor exists");
     stop.run.signal(Signal::SIGTERM);
     stop.wait_for_the_sweep();
     assert_eq!(stop.finish(), "TERM\nclean\n");
@@ -234,10 +234,10 @@ fn a_clean_up_that_starts_after_sigterm_gets_no_signal() {
 #[test]
 #[cfg(not(portable))]
 fn one_supervisor_alone_spares_a_clean_up_that_starts_after_sigterm() {
-    for kills_guard in [false, true] {
+    for kills_monitor in [false, true] {
         let stop = Stop::start_without_tool(&["--grace", "60"], SURVIVOR);
         let run = &stop.run.0;
-        let supervisor = if kills_guard { guard_of(run) } else { pid(run) };
+        let supervisor = if kills_monitor { monitor_of(run) } else { pid(run) };
         stop.run.signal(Signal::SIGTERM);
         eventually("the script exits", || !stop.is_alive("script"));
         kill(supervisor, Signal::SIGKILL).expect("it exists");
@@ -359,9 +359,9 @@ fn background_work_that_finishes_while_run_is_suspended_is_complete() {
 #[test]
 fn a_request_to_exit_to_either_supervisor_ends_the_wait_for_background_work() {
     let cases = [(false, Signal::SIGTERM), (false, Signal::SIGHUP), (true, Signal::SIGTERM)];
-    concurrently(cases, |(is_for_guard, signal)| {
+    concurrently(cases, |(is_for_monitor, signal)| {
         let mut stop = Stop::start_waiting(&["--grace", "120"]);
-        let supervisor = if is_for_guard { guard_of(&stop.run.0) } else { pid(&stop.run.0) };
+        let supervisor = if is_for_monitor { monitor_of(&stop.run.0) } else { pid(&stop.run.0) };
         kill(supervisor, signal).expect("it exists");
         stop.evidence.line("signals");
         assert_eq!(stop.finish(), "TERM\nclean\n");
@@ -390,12 +390,12 @@ fn background_work_that_a_service_manager_stops_is_incomplete() {
 }
 
 #[test]
-fn the_guard_records_a_failure_if_a_service_manager_stops_the_background_work() {
+fn the_monitor_records_a_failure_if_a_service_manager_stops_the_background_work() {
     let mut stop = Stop::start_waiting(&["--once", "1", "--grace", "120"]);
-    let guard = guard_of(&stop.run.0);
+    let monitor = monitor_of(&stop.run.0);
     stop.run.signal(Signal::SIGKILL);
     stop.run.wait();
-    kill(guard, Signal::SIGTERM).expect("the guard exists");
+    kill(monitor, Signal::SIGTERM).expect("the monitor exists");
     stop.finish();
     let next = stop.server.run_to_end(&["--once", "1", "--wait", "60", "k", "--", "echo", "ran"]);
     assert_eq!(next.stdout, b"ran\n", "{next:?}");
@@ -403,7 +403,7 @@ fn the_guard_records_a_failure_if_a_service_manager_stops_the_background_work() 
 
 #[test]
 #[cfg(not(portable))]
-fn the_guard_names_the_processes_that_it_stops_while_run_is_suspended() {
+fn the_monitor_names_the_processes_that_it_stops_while_run_is_suspended() {
     let mut stop = Stop::start_waiting(&["--lease", "250", "--grace", "10"]);
     stop.run.stop();
     stop.evidence.line("signals");
@@ -458,16 +458,16 @@ printf 'url=https://example.com\nusername=u\npassword=cached\n' | cache store
 #[test]
 #[cfg(not(portable))]
 fn the_group_that_the_command_leads_is_work_for_either_supervisor() {
-    concurrently([None, Some(false), Some(true)], |kills_guard| {
-        let prelude = if kills_guard == Some(true) { "kill -9 $PPID;" } else { "" };
+    concurrently([None, Some(false), Some(true)], |kills_monitor| {
+        let prelude = if kills_monitor == Some(true) { "kill -9 $PPID;" } else { "" };
         let script = format!("{prelude} exec timeout 600 sh -c '{BACKGROUND}'");
         let mut stop = Stop::start(&["--grace", "120"], &script).waiting();
-        if kills_guard == Some(false) {
+        if kills_monitor == Some(false) {
             stop.run.signal(Signal::SIGKILL);
             stop.run.wait();
         }
         assert_eq!(stop.finish(), "clean\n");
-        assert_eq!(stop.run.code(), (kills_guard != Some(false)).then_some(0));
+        assert_eq!(stop.run.code(), (kills_monitor != Some(false)).then_some(0));
         eventually("the lock is free", || !stop.is_held());
     });
 }

@@ -16,7 +16,7 @@ use ticketing_testkit::cluster::isolated_command;
 
 use crate::input::assert_exit;
 use crate::support::{
-    Evidence, Reply, Running, Server, Wire, eventually, forked, guard_of, program, reset_signals, stderr,
+    Evidence, Reply, Running, Server, Wire, eventually, forked, monitor_of, program, reset_signals, stderr,
     stdout, ticketing,
 };
 
@@ -236,7 +236,7 @@ fn surviving_processes_of_another_user_are_reported() {
     let mut command = Command::new("setpriv");
     command.args(["--inh-caps", "-kill", "--bounding-set", "-kill"]).arg(run.get_program());
     let mut run = Running::spawn_piped(command.args(run.get_args()).stdin(Stdio::piped()));
-    let group = guard_of(&run.0).as_raw();
+    let group = monitor_of(&run.0).as_raw();
     let mut other = Command::new("sleep");
     let mut other = Running::spawn_piped(other.arg("60").uid(65534).process_group(group));
     drop(run.0.stdin.take());

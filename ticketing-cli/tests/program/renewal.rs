@@ -15,8 +15,8 @@ use ticketing_testkit::port::Port;
 use crate::cluster::Cluster;
 use crate::operate::AdminServer;
 use crate::support::{
-    Evidence, Running, Server, Wire, concurrently, eventually, guard_of, pid, process_state, stderr, stdout,
-    stop, ticketing,
+    Evidence, Running, Server, Wire, concurrently, eventually, monitor_of, pid, process_state, stderr,
+    stdout, stop, ticketing,
 };
 
 /// A renewed job on the key `k` that runs until its standard input closes.
@@ -166,13 +166,13 @@ fn a_frozen_server_stops_the_job() {
 
 #[test]
 #[ignore = "slow: waits for two leases"]
-fn a_resumed_guard_catches_up_with_renewals() {
+fn a_resumed_monitor_catches_up_with_renewals() {
     let server = Server::start();
     let job = Job::start(&server.address(), &["--lease", "4", "--quiet"]);
-    let guard = guard_of(&job.run.0);
-    stop(guard);
+    let monitor = monitor_of(&job.run.0);
+    stop(monitor);
     assert!(!acquire_k(&server, 8, 1));
-    kill(guard, Signal::SIGCONT).expect("the guard exists");
+    kill(monitor, Signal::SIGCONT).expect("the monitor exists");
     assert!(!acquire_k(&server, 1, 1));
     job.finish();
 }

@@ -69,7 +69,7 @@ fn a_renewed_job_and_its_waiter_outlast_the_documented_rotation() {
 }
 
 #[test]
-fn the_guard_of_a_killed_run_releases_with_the_new_secret() {
+fn the_monitor_of_a_killed_run_releases_with_the_new_secret() {
     let (fixture, job) = start_job("250");
     rotate(&fixture);
     job.signal(Signal::SIGKILL);

@@ -8,7 +8,7 @@ use std::time::Instant;
 use nix::sys::signal::Signal;
 
 use crate::support::{
-    Evidence, Running, Server, Wire, eventually, guard_of, processes, stderr, stdout, ticketing,
+    Evidence, Running, Server, Wire, eventually, monitor_of, processes, stderr, stdout, ticketing,
 };
 
 const SECRET: &str = "a-secret-that-nobody-may-see";
@@ -29,15 +29,15 @@ fn no_secret_is_in_processes_logs_or_output() {
     command.env("TICKETING_SECRET", SECRET).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut run = Running::spawn(command);
     evidence.line("up");
-    let guard = guard_of(&run.0);
+    let monitor = monitor_of(&run.0);
     for (pid, line) in processes() {
         assert!(!line.contains(SECRET), "{pid}: {line}");
     }
-    match fs::read(format!("/proc/{guard}/environ")) {
+    match fs::read(format!("/proc/{monitor}/environ")) {
         Ok(environment) => {
-            assert!(!String::from_utf8_lossy(&environment).contains(SECRET), "the guard's environment");
+            assert!(!String::from_utf8_lossy(&environment).contains(SECRET), "the monitor's environment");
         }
-        // The guard holds the secret in memory, so only root may inspect the process.
+        // The monitor holds the secret in memory, so only root may inspect the process.
         Err(error) => assert_eq!(error.kind(), ErrorKind::PermissionDenied),
     }
     let mut commands = Vec::new();

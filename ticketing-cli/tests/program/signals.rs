@@ -144,7 +144,7 @@ fn as_pid_1_run_forwards_signals() {
 #[ignore = "needs root, unshare and nsenter"]
 fn as_pid_1_run_reaps_orphans() {
     const ORPHANS: &str = "for n in 1 2 3; do (sleep 0.1 & echo $! >> $0); done";
-    for guard_signal in [None, Some(Signal::SIGKILL)] {
+    for monitor_signal in [None, Some(Signal::SIGKILL)] {
         let (server, evidence) = (Server::start(), Evidence::new());
         let script = format!(
             "echo up > up; until [ -e go ]; do sleep 0.05; done; sh -c '{ORPHANS}' own; exec sleep 600"
@@ -152,8 +152,8 @@ fn as_pid_1_run_reaps_orphans() {
         let mut unshare = start(&server, &evidence, &CONTAINER, &script);
         evidence.line("up");
         let init = init_of(&unshare);
-        let guard = processes().into_iter().find(|(process, _)| parent(*process) == Some(init.as_raw()));
-        kill(guard.expect("the guard").0, guard_signal).expect("the guard exists");
+        let monitor = processes().into_iter().find(|(process, _)| parent(*process) == Some(init.as_raw()));
+        kill(monitor.expect("the monitor").0, monitor_signal).expect("the monitor exists");
         evidence.write("go", "");
         // Like those of `docker exec`, these orphans are not descendants of the command.
         let mut enter = Command::new("nsenter");

@@ -344,16 +344,16 @@ pub(crate) fn parent(pid: Pid) -> Option<i32> {
     stat.rsplit(')').next()?.split_ascii_whitespace().nth(1)?.parse().ok()
 }
 
-/// Returns the pid of `run`'s guard once it has blocked its signals. A guard stopped before that would be
+/// Returns the pid of `run`'s monitor once it has blocked its signals. A monitor stopped before that would be
 /// killed by the kernel's SIGHUP when `run` exits.
-pub(crate) fn guard_of(run: &Child) -> Pid {
-    let mut guard = None;
-    eventually("the guard", || {
+pub(crate) fn monitor_of(run: &Child) -> Pid {
+    let mut monitor = None;
+    eventually("the monitor", || {
         let own = i32::try_from(run.id()).ok();
-        guard = alive("__guard").into_iter().map(|(pid, _)| pid).find(|&pid| parent(pid) == own);
-        guard.is_some_and(blocks_hangup)
+        monitor = alive("__monitor").into_iter().map(|(pid, _)| pid).find(|&pid| parent(pid) == own);
+        monitor.is_some_and(blocks_hangup)
     });
-    guard.expect("checked above")
+    monitor.expect("checked above")
 }
 
 /// Returns whether the process blocks SIGHUP, according to `/proc`.

@@ -256,7 +256,7 @@ fn a_failure_without_ctrl_c_does_not_interrupt_the_caller() {
     let server = Server::start();
     for (cause, redirection) in [
         ("exit 3", ""),
-        // The command's parent is the guard, whose parent is `run`.
+        // The command's parent is the monitor, whose parent is `run`.
         ("set -- $(cat /proc/$PPID/stat); kill -INT $4", ""),
         ("kill -INT $PPID", ""),
         // This command does not have the terminal.
@@ -319,7 +319,7 @@ fn a_command_that_succeeds_on_a_terminal_or_under_nohup_may_leave_a_daemon() {
 /// Lets `end` end a command that started a tool after it had survived Ctrl-C. Returns the tool's log.
 #[cfg(not(portable))]
 fn log_of_a_late_tool(end: impl FnOnce(&mut Session, &Evidence)) -> String {
-    // The guard polls the witness whenever it relays a signal, so `sync` waits until it has done so.
+    // The monitor polls the witness whenever it relays a signal, so `sync` waits until it has done so.
     const JOB: &str = r#"
 await() { until [ -e "$1" ]; do sleep 0.05; done; }
 sync() { for _ in 1 2; do rm -f relayed; kill -WINCH $PPID; await relayed; done; }

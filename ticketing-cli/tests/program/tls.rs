@@ -438,7 +438,7 @@ fn killing_run_releases_the_lock_over_tls() {
     let secret = "sixteen bytes or more";
     let server = tls.serve(&["--secret-file", &tls.evidence.write("secret", secret)]);
     let up = tls.evidence.text("up");
-    // The CA path is relative, and the guard has a different working directory.
+    // The CA path is relative, and the monitor has a different working directory.
     let run = |arguments: &[&str]| {
         let mut command = server.run(&[&["--tls-ca", "ca"], arguments].concat());
         command.current_dir(tls.evidence.path("")).env("TICKETING_SECRET", secret);

@@ -28,7 +28,7 @@ const STOPPED: &str = "stopped";
 /// A sans-IO state machine that runs work under a renewing lock: a scoped call, or one run of a [job](Self::job).
 ///
 /// It decides when to acquire, start, signal, report and release, and returns the outcome. The caller runs the work.
-/// `with_lock` and `once` drive this machine. So does `ticketing run`, but its guard process times the signals itself.
+/// `with_lock` and `once` drive this machine. So does `ticketing run`, but its monitor times the signals itself.
 ///
 /// # Event loop
 ///

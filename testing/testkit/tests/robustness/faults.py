@@ -334,7 +334,7 @@ class Injection:
             worker.start()
 
     def kill_run(self):
-        """Kills only the `ticketing run` processes, whose guards must then stop the work."""
+        """Kills only the `ticketing run` processes, whose monitors must then stop the work."""
         worker = next(it for it in self.run.workers if it.name == "cli")
 
         def killed():

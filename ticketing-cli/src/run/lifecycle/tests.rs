@@ -117,7 +117,7 @@ fn the_inputs_and_the_lease_decide_when_and_why_processes_are_stopped() {
 #[test]
 fn the_supervisors_agree_if_their_inputs_cross() {
     let expiry = SignalLeftovers(Term, Lease);
-    // The inputs that both have, those of `run`, and those of the guard.
+    // The inputs that both have, those of `run`, and those of the monitor.
     let table: &[(&[Input], &[Input], &[Input], _)] = &[
         (&[], &[SIGTERM], &[exit(0)], Interrupted),
         (&[], &[SIGTERM], &[exit(3)], Interrupted),
@@ -129,25 +129,25 @@ fn the_supervisors_agree_if_their_inputs_cross() {
         (&[exit(0)], &[HELPERS], &[expiry], Complete),
         (&[exit(0), WORK], &[Interrupt], &[Interrupt], Incomplete(Request)),
     ];
-    for &(both, run, guard, state) in table {
-        for inputs in [[both, run, guard].concat(), [both, guard, run].concat()] {
+    for &(both, run, monitor, state) in table {
+        for inputs in [[both, run, monitor].concat(), [both, monitor, run].concat()] {
             assert_eq!(after(100, 3, &inputs).state(), state, "{inputs:?}");
         }
     }
 }
 
-/// Returns the inputs that `run` and the guard can each send after both have seen `history`.
+/// Returns the inputs that `run` and the monitor can each send after both have seen `history`.
 fn possible_inputs(history: &[Input]) -> (Vec<Input>, Vec<Input>) {
     let lifecycle = after(100, 3, history);
     let mut run = vec![Renewed(at(153)), Stop];
-    let mut guard = Vec::new();
+    let mut monitor = Vec::new();
     let mut either = Vec::new();
     if lifecycle.status().is_none() {
         run.push(Hangup);
-        guard.extend([OwnGroup(true), exit(0), exit(3)]);
+        monitor.extend([OwnGroup(true), exit(0), exit(3)]);
         either.extend([SIGTERM, SignalCommand(Term), SignalCommand(Kill)]);
     } else {
-        guard.push(OwnGroup(false));
+        monitor.push(OwnGroup(false));
         for signal in [Term, Kill] {
             either.extend([SignalLeftovers(signal, Timeout), SignalLeftovers(signal, Lease)]);
         }
@@ -161,8 +161,8 @@ fn possible_inputs(history: &[Input]) -> (Vec<Input>, Vec<Input>) {
         _ => {}
     }
     run.extend(&either);
-    guard.extend(&either);
-    (run, guard)
+    monitor.extend(&either);
+    (run, monitor)
 }
 
 /// Returns every possible sequence of at most `len` inputs.
@@ -170,8 +170,8 @@ fn histories(len: usize) -> Vec<Vec<Input>> {
     let mut all = vec![Vec::new()];
     if len > 0 {
         for history in histories(len - 1) {
-            let (run, guard) = possible_inputs(&history);
-            all.extend(run.into_iter().chain(guard).map(|input| [&history[..], &[input]].concat()));
+            let (run, monitor) = possible_inputs(&history);
+            all.extend(run.into_iter().chain(monitor).map(|input| [&history[..], &[input]].concat()));
         }
     }
     all
@@ -195,7 +195,7 @@ const fn kind(input: Input) -> &'static str {
 
 #[test]
 fn only_the_listed_pairs_of_crossing_inputs_depend_on_their_order() {
-    // The input of `run`, that of the guard, and what their order changes.
+    // The input of `run`, that of the monitor, and what their order changes.
     let exceptions = BTreeSet::from([
         // The first input is the reason for the failure. Before the wind-down, an interrupt also ends the success.
         ("Interrupt", "SignalLeftovers", "state"),
@@ -207,8 +207,8 @@ fn only_the_listed_pairs_of_crossing_inputs_depend_on_their_order() {
     ]);
     let mut found = BTreeSet::new();
     for history in histories(3) {
-        let (run, guard) = possible_inputs(&history);
-        for (&ours, &theirs) in run.iter().flat_map(|ours| guard.iter().map(move |theirs| (ours, theirs))) {
+        let (run, monitor) = possible_inputs(&history);
+        for (&ours, &theirs) in run.iter().flat_map(|ours| monitor.iter().map(move |theirs| (ours, theirs))) {
             let mut one = after(100, 3, &[&history[..], &[ours, theirs]].concat());
             let mut other = after(100, 3, &[&history[..], &[theirs, ours]].concat());
             if one.state() != other.state() {
@@ -237,16 +237,16 @@ fn a_renewal_is_passed_on_only_if_it_can_postpone_the_signals() {
 
 /// This order matters too, because a due signal makes the schedule final before its input is sent.
 #[test]
-fn a_renewal_that_crosses_the_guards_sigterm_postpones_only_the_sigkill_of_run() {
-    let mut guard = after(100, 3, &[]);
-    assert_eq!(guard.poll_signal(at(100)), Some(Term));
-    guard.handle_input(at(100), SignalCommand(Term));
-    guard.handle_input(at(100), Renewed(at(153)));
+fn a_renewal_that_crosses_the_monitors_sigterm_postpones_only_the_sigkill_of_run() {
+    let mut monitor = after(100, 3, &[]);
+    assert_eq!(monitor.poll_signal(at(100)), Some(Term));
+    monitor.handle_input(at(100), SignalCommand(Term));
+    monitor.handle_input(at(100), Renewed(at(153)));
     let mut run = after(100, 3, &[Renewed(at(153)), SignalCommand(Term)]);
-    for lifecycle in [&guard, &run] {
+    for lifecycle in [&monitor, &run] {
         assert_eq!((lifecycle.state(), lifecycle.valid_until()), (Terminated, at(153)));
     }
-    assert_eq!(signal_times(&mut guard), [103]);
+    assert_eq!(signal_times(&mut monitor), [103]);
     assert_eq!(signal_times(&mut run), [153]);
 }
 

@@ -17,9 +17,9 @@ use crate::lock::client::Held;
 use crate::lock::report::{JobResult, ReportFields};
 use crate::lock::signals::Signals;
 use crate::run::context::Run;
-use crate::run::guard::Guard;
 use crate::run::job::PlannedJob;
 use crate::run::lifecycle::State;
+use crate::run::monitor::Monitor;
 use crate::run::release::{LEASE_ENDED, LEFTOVERS};
 use crate::run::work;
 
@@ -34,11 +34,11 @@ pub(in crate::run) struct JobRun<'a> {
 }
 
 impl Run<'_> {
-    /// Lets the guard record a job's success if `run` is killed before it has done so.
-    pub(in crate::run) fn share_success(&self, held: &Held, guard: &Guard) {
+    /// Lets the monitor record a job's success if `run` is killed before it has done so.
+    pub(in crate::run) fn share_success(&self, held: &Held, monitor: &Monitor) {
         let Some(planned) = &self.job else { return };
         let duration = now().saturating_since(held.since);
-        guard.note_success(planned.stored_due_time(Timestamp::now(), duration, self.plan));
+        monitor.note_success(planned.stored_due_time(Timestamp::now(), duration, self.plan));
     }
 
     /// Records how a job's command ended, and stores the result in `fields`. Returns whether the server confirmed the
@@ -181,7 +181,7 @@ impl Run<'_> {
         job.scope.stop(now(), reason);
     }
 
-    /// Returns why the guard stopped the command.
+    /// Returns why the monitor stopped the command.
     fn lease_reason(&self, held: &Held) -> &'static str {
         if held.is_lost() {
             "stopped as the lock was lost"

@@ -226,7 +226,7 @@ class OutageTest extends WarningFixture {
     }
 
     @Test
-    void standbyWhoseWaitEndsPausesWithoutAWarning() throws Exception {
+    void candidateWhoseWaitEndsPausesWithoutAWarning() throws Exception {
         var campaign = campaign(DEFAULTS);
         var acquire = server.expect("acquire");
         long refusedAt = System.nanoTime();
@@ -237,7 +237,7 @@ class OutageTest extends WarningFixture {
     }
 
     @Test
-    void standbyThatABusyServerRefusesIsLogged() throws Exception {
+    void candidateThatABusyServerRefusesIsLogged() throws Exception {
         var campaign = campaign(DEFAULTS);
         server.expect("acquire").refuse(429, "busy");
         resign(campaign);
@@ -245,7 +245,7 @@ class OutageTest extends WarningFixture {
     }
 
     @Test
-    void standbyWhoseWaitEndsInAnOutageIsLogged() throws Exception {
+    void candidateWhoseWaitEndsInAnOutageIsLogged() throws Exception {
         var campaign = campaign(DEFAULTS);
         server.expect("acquire");
         setClock(LockOptions.MAX_WAIT.toMillis() + Call.SETTLE_TIMEOUT_MS);

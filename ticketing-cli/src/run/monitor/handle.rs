@@ -1,4 +1,4 @@
-//! `run`'s side of the guard.
+//! `run`'s side of the monitor.
 
 use std::collections::BTreeSet;
 use std::ffi::OsStr;
@@ -26,37 +26,37 @@ use crate::dispositions::set_mask;
 use crate::run::lease::Deadlines;
 use crate::run::lifecycle::{Input, Lifecycle};
 use crate::run::pipe;
-use crate::run::processes::{GUARD_NAME, Name, pid};
+use crate::run::processes::{MONITOR_NAME, Name, pid};
 use crate::run::reaper::{self, Change};
 use crate::run::release::{ReleaseRequest, put};
 use crate::system;
 
-/// The first argument that makes the program a guard.
-pub(crate) const GUARD: &str = "__guard";
-/// How long the guard may take to get ready once it knows of the lock.
+/// The first argument that makes the program a monitor.
+pub(crate) const MONITOR: &str = "__monitor";
+/// How long the monitor may take to get ready once it knows of the lock.
 const START: Duration = Duration::from_secs(5);
-/// The most that one wait counts towards [`START`], because a freeze of this process can stop the guard too.
+/// The most that one wait counts towards [`START`], because a freeze of this process can stop the monitor too.
 const START_STEP: Duration = Duration::from_secs(1);
-/// How long `run` waits for a guard that has been told to exit.
+/// How long `run` waits for a monitor that has been told to exit.
 const END: Duration = Duration::from_secs(1);
 const EXIT_POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(in crate::run) enum GuardState {
+pub(in crate::run) enum MonitorState {
     Running,
     Stopped,
     Dead,
 }
 
-/// `run`'s handle on its guard.
+/// `run`'s handle on its monitor.
 #[derive(Debug)]
-pub(in crate::run) struct Guard {
+pub(in crate::run) struct Monitor {
     /// Reaped last, to reserve the command's process group ID.
     child: Child,
     instructions: File,
-    /// `None` after the guard has exited.
+    /// `None` after the monitor has exited.
     events: Option<Receiver>,
-    /// Shared with the guard. See [`system::kill_on_close`].
+    /// Shared with the monitor. See [`system::kill_on_close`].
     kill_switch: [OwnedFd; 2],
     /// The leftover processes that a supervisor has signalled.
     pub(in crate::run) signalled: BTreeSet<Name>,
@@ -66,35 +66,35 @@ pub(in crate::run) struct Guard {
     pub(in crate::run) is_childless: bool,
 }
 
-impl Guard {
-    /// Starts a guard that knows of no lock yet. The command's process will read from `launch`.
+impl Monitor {
+    /// Starts a monitor that knows of no lock yet. The command's process will read from `launch`.
     pub(in crate::run) fn start(launch: PipeReader) -> io::Result<Self> {
         let (instruction_reader, instructions) = io::pipe()?;
         let (events, event_writer) = io::pipe()?;
         let instructions = File::from(OwnedFd::from(instructions));
         let events = Some(Receiver::from_owned_fd(events.into())?);
-        // The command inherits its environment, directory and standard streams through the guard.
-        let mut guard = Command::new(system::program());
-        guard.arg0(OsStr::from_bytes(GUARD_NAME.to_bytes())).arg(GUARD).process_group(0);
+        // The command inherits its environment, directory and standard streams through the monitor.
+        let mut monitor = Command::new(system::program());
+        monitor.arg0(OsStr::from_bytes(MONITOR_NAME.to_bytes())).arg(MONITOR).process_group(0);
         for variable in SECRET_VARIABLES {
-            guard.env_remove(variable);
+            monitor.env_remove(variable);
         }
-        pipe::pass(&mut guard, instruction_reader);
-        pipe::pass(&mut guard, event_writer);
-        pipe::pass(&mut guard, launch);
+        pipe::pass(&mut monitor, instruction_reader);
+        pipe::pass(&mut monitor, event_writer);
+        pipe::pass(&mut monitor, launch);
         let kill_switch = io::pipe().map(|(reader, writer)| [OwnedFd::from(reader), writer.into()])?;
         for end in &kill_switch {
-            pipe::pass(&mut guard, end.try_clone()?);
+            pipe::pass(&mut monitor, end.try_clone()?);
         }
-        set_mask(&mut guard, SigSet::thread_get_mask()?);
-        let child = system::spawn_self(&mut guard)?;
+        set_mask(&mut monitor, SigSet::thread_get_mask()?);
+        let child = system::spawn_self(&mut monitor)?;
         // This is only a last resort, so a sandbox that denies it is no reason to fail.
         _ = system::kill_on_close(&kill_switch, pid(&child));
         let signalled = BTreeSet::new();
         Ok(Self { child, instructions, events, kill_switch, signalled, suspended: None, is_childless: false })
     }
 
-    /// Tells the guard of the lock, which it will release if `run` dies.
+    /// Tells the monitor of the lock, which it will release if `run` dies.
     pub(in crate::run) fn send_lock(&mut self, deadlines: Deadlines, lock: &ReleaseRequest) {
         let Deadlines { term_at, kill_at, grace } = deadlines;
         let mut bytes = Vec::new();
@@ -102,11 +102,11 @@ impl Guard {
             put(&mut bytes, to_argument(at).as_bytes());
         }
         bytes.extend(lock.encode());
-        // `wait_until_ready` detects a dead guard.
+        // `wait_until_ready` detects a dead monitor.
         drop(self.instructions.write_all(&bytes));
     }
 
-    /// Waits for the guard to create the command's process, and returns its pid.
+    /// Waits for the monitor to create the command's process, and returns its pid.
     pub(in crate::run) fn wait_until_ready(&self) -> io::Result<Pid> {
         pipe::set_nonblocking(&self.instructions)?;
         let events = self.events.as_ref().ok_or(io::ErrorKind::BrokenPipe)?;
@@ -128,7 +128,7 @@ impl Guard {
         }
     }
 
-    /// Applies the guard's reports. Returns the signals that were sent to the guard.
+    /// Applies the monitor's reports. Returns the signals that were sent to the monitor.
     pub(in crate::run) fn read_events(&mut self, lifecycle: &mut Lifecycle) -> Vec<i32> {
         let mut signals = Vec::new();
         while let Some(events) = &self.events {
@@ -153,36 +153,36 @@ impl Guard {
         drop(events.try_io(|| Err::<(), _>(io::ErrorKind::WouldBlock.into())));
     }
 
-    /// Returns the guard's pid, which is also the ID of the command's process group.
+    /// Returns the monitor's pid, which is also the ID of the command's process group.
     pub(in crate::run) fn pid(&self) -> Pid {
         pid(&self.child)
     }
 
-    pub(in crate::run) fn state(&self) -> GuardState {
+    pub(in crate::run) fn state(&self) -> MonitorState {
         let options = WaitIdOptions::EXITED | WaitIdOptions::STOPPED | WaitIdOptions::NOWAIT;
         match reaper::change(self.pid(), options) {
-            Ok(None | Some(Change::Continued)) => GuardState::Running,
-            Ok(Some(Change::Stopped(_))) => GuardState::Stopped,
-            _ => GuardState::Dead,
+            Ok(None | Some(Change::Continued)) => MonitorState::Running,
+            Ok(Some(Change::Stopped(_))) => MonitorState::Stopped,
+            _ => MonitorState::Dead,
         }
     }
 
-    /// Resumes a stopped guard.
+    /// Resumes a stopped monitor.
     pub(in crate::run) fn resume(&self) {
         _ = kill(self.pid(), Signal::SIGCONT);
     }
 
-    /// Reports a renewal while `run` has no lifecycle. A guard that misses one keeps its earlier deadline, which is safe.
+    /// Reports a renewal while `run` has no lifecycle. A monitor that misses one keeps its earlier deadline, which is safe.
     pub(in crate::run) fn note_renewal(&self, valid_until: Instant) {
         self.share(now(), Input::Renewed(valid_until));
     }
 
-    /// Passes an input on to the guard's lifecycle. If the guard is gone, `run` sends the signals itself.
+    /// Passes an input on to the monitor's lifecycle. If the monitor is gone, `run` sends the signals itself.
     pub(in crate::run) fn share(&self, at: Instant, input: Input) {
         drop(Message::Input(at, input).write(&self.instructions));
     }
 
-    /// Reports that the command is a job that is due, whose result the guard will record if `run` dies.
+    /// Reports that the command is a job that is due, whose result the monitor will record if `run` dies.
     pub(in crate::run) fn note_job(&self, number: u64) {
         drop(Message::Job(number).write(&self.instructions));
     }
@@ -192,7 +192,7 @@ impl Guard {
         drop(Message::Succeeded(due).write(&self.instructions));
     }
 
-    /// Tells the guard to exit, and reaps it.
+    /// Tells the monitor to exit, and reaps it.
     pub(in crate::run) fn end(mut self) {
         // Disarm the switch, which is only for supervisors that are killed.
         for end in &self.kill_switch {
@@ -200,7 +200,7 @@ impl Guard {
         }
         let until = now() + END;
         let is_told = Message::Exit.write(&self.instructions).is_ok();
-        // A guard that knows of no lock exits at end of file.
+        // A monitor that knows of no lock exits at end of file.
         drop(self.instructions);
         while matches!(self.child.try_wait(), Ok(None)) && is_told && now() < until {
             std::thread::sleep(EXIT_POLL_INTERVAL);

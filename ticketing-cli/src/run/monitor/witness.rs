@@ -18,17 +18,17 @@ use crate::run::requests::ExitRequest;
 use crate::run::terminal::Terminal;
 use crate::system;
 
-/// The first argument of an idle process: the one that creates a process group for the guard, or a
+/// The first argument of an idle process: the one that creates a process group for the monitor, or a
 /// [`Witness`].
 pub(crate) const IDLE: &str = "__refuge";
 
 const INTERRUPTS: [Signal; 3] = [Signal::SIGINT, Signal::SIGQUIT, Signal::SIGHUP];
 
 /// An idle member of the command's process group. It blocks all signals, so those sent to the group stay
-/// pending until the guard has seen them.
+/// pending until the monitor has seen them.
 ///
 /// The kernel signals every member before any of them can exit, so the record is complete once the command
-/// has exited. The witness exits if the guard dies.
+/// has exited. The witness exits if the monitor dies.
 #[derive(Debug)]
 pub(super) struct Witness {
     child: Child,

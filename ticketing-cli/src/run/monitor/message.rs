@@ -1,4 +1,4 @@
-//! The messages between `run` and its guard.
+//! The messages between `run` and its monitor.
 //!
 //! Each is one atomic write to a non-blocking pipe, so a stopped process can never block the other.
 
@@ -27,7 +27,7 @@ pub(super) enum Message {
     /// An input of the sender's lifecycle.
     Input(Instant, Input),
 
-    // From `run` to the guard:
+    // From `run` to the monitor:
     /// The command is the run of a job that is due, with this number.
     Job(u64),
     /// The job has succeeded, and its record stores this due time.
@@ -35,14 +35,14 @@ pub(super) enum Message {
     /// Nothing is left to do.
     Exit,
 
-    // From the guard to `run`:
+    // From the monitor to `run`:
     /// This process is waiting to become the command.
     Ready(Pid),
-    /// The guard is about to signal a leftover process with this name.
+    /// The monitor is about to signal a leftover process with this name.
     Stopping(Name),
     /// The command was stopped by this signal, or has resumed.
     Suspended(Option<Signal>),
-    /// The guard received this signal.
+    /// The monitor received this signal.
     Signalled(i32),
     /// The command and all its descendants have exited.
     Childless,

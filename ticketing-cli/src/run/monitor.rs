@@ -1,4 +1,4 @@
-//! The guard: a process that stops the command and its descendants even if `run` is killed or stopped.
+//! The monitor: a process that stops the command and its descendants even if `run` is killed or stopped.
 //!
 //! It starts before the acquire, so a killed `run` never leaves a lock that no other process knows of. It is
 //! the command's parent and a subreaper, so every descendant stays below it. It blocks all signals, and ends
@@ -28,14 +28,14 @@ use rustix::process::WaitIdOptions;
 use ticketing_proto::checkpoint::Report;
 use ticketing_tokio::{Instant, now};
 
-pub(crate) use self::handle::GUARD;
-pub(super) use self::handle::{Guard, GuardState};
+pub(crate) use self::handle::MONITOR;
+pub(super) use self::handle::{Monitor, MonitorState};
 use self::message::Message;
 pub(crate) use self::witness::IDLE;
 use self::witness::Witness;
 use super::lease::{Deadlines, StopSignal};
 use super::lifecycle::{Cause, Input, Lifecycle, State};
-use super::processes::{GUARD_NAME, MAX_NAMES, pid};
+use super::processes::{MAX_NAMES, MONITOR_NAME, pid};
 use super::reaper::Change;
 use super::release::{KILLED, LEASE_ENDED, LEFTOVERS, ReleaseRequest, failure, success, take};
 use super::requests::ends_wait;
@@ -49,14 +49,14 @@ use crate::system::{self, SignalQueue};
 /// The most children to reap between two checks of the deadline.
 const REAP_BATCH: usize = 1024;
 
-/// Runs the guard and returns its exit code.
+/// Runs the monitor and returns its exit code.
 pub(crate) fn main(arguments: impl Iterator<Item = OsString>) -> u8 {
-    u8::from(guard(arguments).is_none())
+    u8::from(monitor(arguments).is_none())
 }
 
-fn guard(mut arguments: impl Iterator<Item = OsString>) -> Option<()> {
+fn monitor(mut arguments: impl Iterator<Item = OsString>) -> Option<()> {
     let inherited_mask = step("block signals", SigSet::all().thread_swap_mask(SigmaskHow::SIG_BLOCK))?;
-    // The guard is about to receive the secret.
+    // The monitor is about to receive the secret.
     match system::hide_memory() {
         Err(Errno::ENOSYS) => {}
         result => step("hide its memory", result)?,
@@ -64,7 +64,7 @@ fn guard(mut arguments: impl Iterator<Item = OsString>) -> Option<()> {
     // `run` warns if this is unsupported.
     _ = system::adopt_orphans();
     _ = system::resume_when_orphaned();
-    _ = system::set_name(GUARD_NAME);
+    _ = system::set_name(MONITOR_NAME);
     let mut next_pipe = || pipe::receive(&arguments.next()?);
     let mut instructions = next_pipe()?;
     let events = next_pipe()?;
@@ -72,7 +72,7 @@ fn guard(mut arguments: impl Iterator<Item = OsString>) -> Option<()> {
     let _kill_switch = (next_pipe()?, next_pipe()?);
     let deadlines = read_deadlines(&mut instructions)?;
     let mut lock = ReleaseRequest::read(&mut instructions)?;
-    // `run` makes the guard a group leader. One started by hand would signal the shell's group.
+    // `run` makes the monitor a group leader. One started by hand would signal the shell's group.
     if getpgrp() != getpid() {
         return None;
     }
@@ -108,12 +108,12 @@ fn guard(mut arguments: impl Iterator<Item = OsString>) -> Option<()> {
     Some(())
 }
 
-/// Reports a failed step of the start. `run` only sees that the guard has exited.
+/// Reports a failed step of the start. `run` only sees that the monitor has exited.
 fn step<T>(action: &str, result: Result<T, impl Display>) -> Option<T> {
-    result.map_err(|error| say(format_args!("the guard process cannot {action}: {error}"))).ok()
+    result.map_err(|error| say(format_args!("the monitor process cannot {action}: {error}"))).ok()
 }
 
-/// Reads the deadlines that [`Guard::send_lock`] writes.
+/// Reads the deadlines that [`Monitor::send_lock`] writes.
 fn read_deadlines(from: &mut File) -> Option<Deadlines> {
     let mut next = || from_argument(&String::from_utf8(take(from)?).ok()?);
     Some(Deadlines { term_at: next()?, kill_at: next()?, grace: next()?.since_origin() })
@@ -136,13 +136,13 @@ fn close_streams() -> io::Result<()> {
     Ok(dup2_stdin(&null).and(dup2_stdout(&null)).and(dup2_stderr(&null))?)
 }
 
-/// Runs an idle process, which waits until the guard kills it or exits.
+/// Runs an idle process, which waits until the monitor kills it or exits.
 pub(crate) fn idle() -> u8 {
     io::stdin().lock().bytes().map_while(Result::ok).for_each(witness::discard);
     0
 }
 
-/// The state of the guard process.
+/// The state of the monitor process.
 struct Supervisor {
     target: Target,
     /// `None` once `run` has died.
@@ -219,7 +219,7 @@ impl Supervisor {
         })
     }
 
-    /// Applies the waiting orders. Returns `false` if the guard is to exit.
+    /// Applies the waiting orders. Returns `false` if the monitor is to exit.
     fn read_instructions(&mut self, now: Instant) -> bool {
         let lifecycle = &mut self.target.lifecycle;
         while let Some(instructions) = &self.instructions {
@@ -266,7 +266,7 @@ impl Supervisor {
         for _ in 0..REAP_BATCH {
             match reaper::peek() {
                 Ok(Some((child, status))) => {
-                    // Report first: if the guard dies in between, `run` inherits the zombie. Without a
+                    // Report first: if the monitor dies in between, `run` inherits the zombie. Without a
                     // process table, however, `run` would take the zombie for a leftover process.
                     if !system::TRACKS_DESCENDANTS {
                         reaper::reap(child);
