@@ -6,7 +6,8 @@ use rustls::crypto::{CryptoProvider, ring};
 
 /// Returns the provider that this crate's TLS configurations use.
 ///
-/// It is ring, which is small and easy to cross-compile but has no post-quantum key exchange. To use another
+/// It is ring, which is small and easy to cross-compile but has no post-quantum key exchange. The default of rustls,
+/// aws-lc-rs, costs each process about 50 ms at its start, and can abort the process on a new VM. To use another
 /// provider, build a rustls configuration yourself.
 #[must_use]
 #[allow(deprecated, clippy::allow_attributes, reason = "rustls 0.23.48 and later deprecate ring")]
