@@ -83,6 +83,19 @@ from_debian_source() {
     (cd "$1" && "${apt[@]}" source --download-only "$2" && dpkg-source --extract ./*.dsc source >/dev/null)
 }
 
+# Unpacks the arm64 kernel and BusyBox of this Debian release, without adding that architecture to the system.
+from_debian_arm64() {
+    local apt=(-qq -o APT::Architecture=arm64 -o APT::Architectures=arm64 -o "Dir::State::Lists=$1/lists" -o "Dir::Cache=$1")
+    local kernel package
+    mkdir -p "$1/lists/partial"
+    apt-get "${apt[@]}" update
+    kernel=$(apt-cache "${apt[@]}" depends linux-image-arm64 | sed -n 's/^ *Depends: \(linux-image-.*\)/\1/p')
+    (cd "$1" && apt-get "${apt[@]}" download "$kernel" busybox-static)
+    for package in "$1"/*.deb; do
+        dpkg -x "$package" "$1"
+    done
+}
+
 # need_rustup target|component NAME...: adds them to the project's toolchain. Not every machine can download them, so
 # the step is skipped otherwise, even with CI=true.
 need_rustup() {
@@ -153,10 +166,14 @@ need_zigbuild() {
 
 # build_static TARGET: runs the manual's command for a static `ticketing-mio`, and sets `static` to the file.
 build_static() {
-    need_rustup target "$1"
     need_zigbuild
     local command
     read -ra command < <(grep '^cargo zigbuild ' docs/minimal-hosts.md)
+    if ! rustup target add "$1"; then
+        echo "building the standard library for $1 from its source"
+        need_rustup component rust-src
+        command=(RUSTC_BOOTSTRAP=1 "${command[@]}" '-Zbuild-std=std,panic_abort')
+    fi
     # RUSTFLAGS would replace the flags in the command's configuration file.
     env --unset RUSTFLAGS "${command[@]/x86_64-unknown-linux-musl/$1}" --locked
     # shellcheck disable=SC2034 # Used by the scripts that source this file.
