@@ -1,8 +1,8 @@
 #!/usr/bin/env python3
-"""Runs the benchmarks, and updates docs/internals/performance.md.
+"""Runs the benchmarks, and updates docs/internals/performance.md and the table in README.md.
 
-Builds the programs that it is not given. "Regenerate the tables" on that page lists the prerequisites. A section that
-fails keeps its earlier results.
+Builds the programs that it is not given. "Regenerate the tables" in performance.md lists the prerequisites. A section
+that fails keeps its earlier results.
 """
 
 from __future__ import annotations

@@ -12,7 +12,7 @@ from pathlib import Path
 from . import cli, generators
 from .competitors import version
 from .lab import ROOT, Lab, Load, built, output
-from .rounds import Report, Results, interleave, median, rate, ratio_interval, table, with_tasks
+from .rounds import Report, Results, interleave, ratio_interval, table, with_tasks
 from .servers import standalone, with_http
 
 # Many short rounds resolve a small difference better than a few long ones, because the machine's speed drifts.
@@ -104,10 +104,7 @@ def release(lab: Lab) -> Report:
                 measured = interleave({name + key: partial(load, tasks) for key, load in loads.items()}, rounds)
                 results |= measured
                 old, new, control = measured.values()
-                cpu = f"{median(new, 'cpu_us'):,.1f} / {median(old, 'cpu_us'):,.1f}"
-                ratios = [ratio_interval(new, old), ratio_interval(new, control)]
-                rows.append([name, f"{rate(new)} / {rate(old)}", cpu, *ratios])
-    ratio = f"Ratio to {version(last.program)}"
-    head = ["Subject", "Operations/s", "Client CPU per operation (µs)", ratio, "Control"]
+                rows.append([name, ratio_interval(new, old), ratio_interval(new, control)])
+    head = ["Subject", f"Ratio to {version(last.program)}", "Control"]
     method = f"In place of the default, each row has {rounds} rounds of {seconds:.2g} s."
     return Report(results, f"{table(head, rows)}\n\n{method}")
