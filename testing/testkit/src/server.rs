@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 
 use mio::{Events, Poll, Token as MioToken, Waker};
-use ticketing_host::server::{ServerAdmin, ServerConfig};
+use ticketing_host::server::{ServerAdmin, ServerConfig, fresh_tokens};
 use ticketing_proto::id::Token;
 use ticketing_proto::limits::Limits;
 use ticketing_proto::lock::{TokenRange, Usage};
@@ -170,8 +170,15 @@ impl ServerHandle {
     }
 }
 
-/// Returns a configuration for any port, with no secret and tokens starting at 1.
+/// Returns a configuration for any port, with no secret and fresh tokens.
 pub fn config() -> ServerConfig {
+    // A client repeats its releases after its test has ended, and the next server may get the same port. If that server
+    // issued the same tokens, such a release would end the hold of another test.
+    ServerConfig::new(Secret::default(), fresh_tokens().unwrap()).in_memory()
+}
+
+/// Returns [`config`] with tokens that start at 1, for a test that spells them out.
+pub fn from_token_one() -> ServerConfig {
     let tokens = TokenRange { next: Token::new(1).unwrap(), last: Token::new(u64::MAX).unwrap() };
     ServerConfig::new(Secret::default(), tokens).in_memory()
 }

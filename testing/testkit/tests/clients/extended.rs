@@ -153,7 +153,7 @@ async fn the_base_protocol_refuses_extended_calls_before_taking_a_lock(adapter: 
         assert_eq!(client.acquire_with(keys, &options).await.unwrap_err(), AcquireError::Unsupported);
     }
     let ticket = client.acquire_with(&["k"], &LockOptions::from(NOW).label_if_supported("x")).await.unwrap();
-    assert_eq!((ticket.token().value(), client.is_extended()), (1, false));
+    assert_eq!((server.handle.statistics().granted_at_once, client.is_extended()), (1, false));
     assert_eq!(ticket.renew().await, Err(CallError::Unsupported));
     assert_eq!(ticket.loss(), None);
 }

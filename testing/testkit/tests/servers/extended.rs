@@ -12,7 +12,7 @@ use ticketing_proto::wire::auth::{self, Secret};
 use ticketing_test_support::messages::*;
 use ticketing_testkit::adapter::Adapter;
 use ticketing_testkit::on_each_adapter;
-use ticketing_testkit::server::{Running, ServerHandle, config, limited};
+use ticketing_testkit::server::{Running, ServerHandle, config, from_token_one};
 
 on_each_adapter! {
     a_hold_is_resumed_renewed_and_passed_on,
@@ -49,7 +49,7 @@ impl<S: Read + Write> Client<S> {
 }
 
 fn a_hold_is_resumed_renewed_and_passed_on(adapter: Adapter) {
-    for server in Running::of_each_flavour(adapter, config) {
+    for server in Running::of_each_flavour(adapter, from_token_one) {
         let [mut first, mut second, mut waiter] =
             [""; 3].map(|secret| Client::new(server.unauthenticated_peer().stream, secret));
         assert_eq!(first.call(&acquire(1, 1, "a,b")), "acquired id=1 token=1 queued_ms=0");
@@ -77,7 +77,7 @@ fn named(secret: &str, prefix: &str) -> Credentials {
 }
 
 fn credentials_are_enforced_and_reloaded(adapter: Adapter) {
-    let server = Running::with(adapter, config().with_credentials(named("old", "a/")));
+    let server = Running::with(adapter, from_token_one().with_credentials(named("old", "a/")));
     server.handle.reload(None, Secret::default());
     assert_eq!(
         Client::new(server.unauthenticated_peer().stream, "").reply(),
@@ -128,7 +128,8 @@ impl Write for Blocking {
 #[test]
 fn a_local_connection_is_scoped_multiplexes_callers_and_ends_with_the_server() {
     for adapter in [Adapter::Tokio, Adapter::AsyncStd] {
-        let config = limited(|limits| limits.acquires_per_connection = 1).with_credentials(named("s", "k"));
+        let mut config = from_token_one().with_credentials(named("s", "k"));
+        config.limits.acquires_per_connection = 1;
         let server = Running::with(adapter, config);
         let ServerHandle::Host(handle) = server.handle.clone() else { unreachable!() };
         let [mut holder, mut gateway] =
