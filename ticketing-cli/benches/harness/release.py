@@ -13,7 +13,7 @@ from . import cli, generators
 from .competitors import version
 from .lab import ROOT, Lab, Load, built, output
 from .rounds import Report, Results, interleave, ratio_interval, table, with_tasks
-from .servers import standalone, with_http
+from .servers import Cluster, standalone, with_http
 
 # Many short rounds resolve a small difference better than a few long ones, because the machine's speed drifts.
 MORE_ROUNDS = 4
@@ -68,6 +68,10 @@ def http_server(lab: Lab, it: Version, _: int) -> Load:
     return lab.generator(generators.go(ROOT), "ticketing", http)
 
 
+def cluster(lab: Lab, it: Version, _: int) -> Load:
+    return lab.lock_load("ticketing", Cluster(dataclasses.replace(lab, program=it.program)).port())
+
+
 @dataclasses.dataclass
 class Subject:
     start: Start
@@ -85,6 +89,7 @@ SUBJECTS = {
     "Node": Subject(library(generators.node, generators.NODE_WARM_UP), is_http=True),
     "Server, Rust client": Subject(server, [64]),
     "Server, Go client": Subject(http_server, [64]),
+    "Three nodes, Rust client": Subject(cluster, [64]),
 }
 
 

@@ -27,6 +27,7 @@ const fn weight(address: usize, size: usize) -> isize {
 // SAFETY: Every method passes its arguments to `System` and returns its result, and counting does not allocate.
 #[expect(unsafe_code, reason = "the trait is unsafe")]
 unsafe impl GlobalAlloc for CountingAllocator {
+    #[inline]
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         // SAFETY: The caller upholds the same contract.
         let block = unsafe { System.alloc(layout) };
@@ -34,6 +35,7 @@ unsafe impl GlobalAlloc for CountingAllocator {
         block
     }
 
+    #[inline]
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
         // SAFETY: The caller upholds the same contract.
         let block = unsafe { System.alloc_zeroed(layout) };
@@ -41,12 +43,14 @@ unsafe impl GlobalAlloc for CountingAllocator {
         block
     }
 
+    #[inline]
     unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
         count(-weight(block.addr(), layout.size()));
         // SAFETY: The caller upholds the same contract.
         unsafe { System.dealloc(block, layout) }
     }
 
+    #[inline]
     unsafe fn realloc(&self, block: *mut u8, layout: Layout, size: usize) -> *mut u8 {
         // SAFETY: The caller upholds the same contract.
         let moved = unsafe { System.realloc(block, layout, size) };
