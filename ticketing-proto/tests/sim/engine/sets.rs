@@ -16,8 +16,8 @@ use super::server::Turn;
 use super::wire::{Frame, Key};
 use super::world::{Wake, World};
 
-/// The first connection id and link number of multi-key users.
-pub(super) const FIRST: u64 = 1 << 40;
+/// The first connection id and link number of multi-key users. It fits in a 32-bit `usize`.
+pub(super) const FIRST: u64 = 1 << 30;
 
 /// A user that makes one multi-key acquire.
 #[derive(Debug)]
