@@ -9,7 +9,8 @@ from .lab import HOST, Lab, output
 from .rounds import Report, Sample, interleave, latencies, median, rate, ratio, table
 from .servers import Standalone, standalone
 
-SHAPES = {f"{c} \N{MULTIPLICATION SIGN} {w}": (c, w) for c, w in [(1, 1), (1, 64), (64, 1), (64, 64)]}
+# `postgresql` measures 64 connections with one task each.
+SHAPES = {f"{c} \N{MULTIPLICATION SIGN} {w}": (c, w) for c, w in [(1, 1), (1, 64), (64, 64)]}
 *_, SATURATED = SHAPES
 
 
