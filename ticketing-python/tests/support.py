@@ -54,6 +54,9 @@ def warm_up(client: Client, prefix: str = "") -> Client:
     with mock.patch.multiple("ticketing_client._direct", FAST=PATIENCE, WARM_UP=1, REOPEN_PAUSE=0.05):
         key = f"{prefix}warm-up-{os.getpid()}"
         until(lambda: client.acquire(key, auto_renew=False, **TERMS).release() and client._engine.direct._idle)
+    # The I/O thread replies before it finishes its step, and a request that starts during a step goes to the broker.
+    driver = client._engine.driver
+    until(lambda: driver._is_parked and driver.is_idle)
     return client
 
 
