@@ -3,7 +3,7 @@
   <modelVersion>4.0.0</modelVersion>
   <groupId>ticketing</groupId>
   <artifactId>ticketing-client</artifactId>
-  <version>0.5.0</version>
+  <version>0.6.0</version>
   <name>Ticketing client</name>
   <description>Client for Ticketing, a lock service with leases and fencing tokens</description>
   <licenses>
