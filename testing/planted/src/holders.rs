@@ -2,8 +2,8 @@
 
 use crate::planting::{Bug, bug, edit};
 
-const HOLD: &str = "client/internal/hold.rs";
-const HOLDS: &str = "client/internal/holds.rs";
+const HOLD: &str = "client/internal/tracked_hold.rs";
+const TRACKER: &str = "client/internal/hold_tracker.rs";
 
 /// These are numbered after `SCOPES`. Each name begins with the invariant that must fail.
 pub const HOLDERS: &[Bug] = &[
@@ -26,7 +26,7 @@ pub const HOLDERS: &[Bug] = &[
         "released under running work: the first guard that ends releases",
         20,
         &[edit(
-            HOLDS,
+            TRACKER,
             "hold.guards -= 1;",
             "hold.guards -= 1;
             if PLANTED && hold.deferred.is_some() {
@@ -51,12 +51,12 @@ pub const HOLDERS: &[Bug] = &[
     bug(
         "guard without a signal: a guard outlives its term in silence",
         20,
-        &[edit(HOLDS, "if hold.is_term {", "if hold.is_term && !PLANTED {")],
+        &[edit(TRACKER, "if hold.is_term {", "if hold.is_term && !PLANTED {")],
     ),
     bug(
         "hold not released: a release after the close is dropped",
         20,
-        &[edit(HOLDS, "if is_late && ending ==", "if is_late && !PLANTED && ending ==")],
+        &[edit(TRACKER, "if is_late && ending ==", "if is_late && !PLANTED && ending ==")],
     ),
     bug(
         "hold renewed after its end: a stored guard renews after its grace",
@@ -66,15 +66,15 @@ pub const HOLDERS: &[Bug] = &[
     bug(
         "thread left: the probes of a closed client never end",
         20,
-        &[edit(HOLDS, "if hold.renewed_lease.is_some() {", "if hold.renewed_lease.is_some() && !PLANTED {")],
+        &[edit(TRACKER, "if hold.renewed_lease.is_some() {", "if hold.renewed_lease.is_some() && !PLANTED {")],
     ),
     bug(
         "short outage not survived: the standby waits until the stall is half of the time that is left",
         400,
         &[edit(
-            HOLDS,
+            TRACKER,
             "self.holds.select(|hold| hold.needs_standby(now, is_late))",
-            "let is_urgent = |hold: &Hold| hold.deadline(Notice::Signal) <= now + self.probes.stall(now) * 2;
+            "let is_urgent = |hold: &TrackedHold| hold.deadline(Notice::Signal) <= now + self.lag.stall(now) * 2;
             self.holds.select(|hold| hold.needs_standby(now, is_late && (!PLANTED || is_urgent(hold))))",
         )],
     ),
@@ -82,7 +82,7 @@ pub const HOLDERS: &[Bug] = &[
         "short outage not survived: any poll of the driver resets its lateness",
         1500,
         &[edit(
-            "client/internal/probes.rs",
+            "client/internal/runtime_lag.rs",
             "if self.stall(now) >= LATE {",
             "if self.stall(now) >= LATE && !PLANTED {",
         )],
@@ -91,7 +91,7 @@ pub const HOLDERS: &[Bug] = &[
         "needless standby: an outage alone starts the standby",
         20,
         &[edit(
-            "client/internal/probes.rs",
+            "client/internal/runtime_lag.rs",
             "self.stall(now) >= LATE || ",
             "PLANTED || self.stall(now) >= LATE || ",
         )],

@@ -30,7 +30,7 @@ pub const SCOPES: &[Bug] = &[
             "client/scope/binding.rs",
             "action => return Some(action),",
             "action @ ScopeAction::Stop(_) if PLANTED => {
-                let grant = &self.binding.hold.as_ref()?.grant;
+                let grant = &self.binding.ticket.as_ref()?.grant;
                 broker.discard(now, grant.key.clone(), grant.token);
                 return Some(action);
             }

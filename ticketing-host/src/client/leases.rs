@@ -3,7 +3,7 @@
 use std::task::Waker;
 
 use ticketing_proto::client::Loss;
-use ticketing_proto::client::internal::{HoldEvent, Holds};
+use ticketing_proto::client::internal::{HoldEvent, HoldTracker};
 use ticketing_proto::time::Instant;
 
 use super::watchers::Watchers;
@@ -17,7 +17,7 @@ pub(super) struct Backup {
 
 #[derive(Default, Debug)]
 pub(super) struct Leases {
-    pub(super) holds: Holds,
+    pub(super) holds: HoldTracker,
     pub(super) watchers: Watchers,
     backup: Option<Backup>,
     /// The wakers to call once no mutex is locked.

@@ -6,7 +6,7 @@ use std::ops::ControlFlow::{Break, Continue};
 use std::task::Poll;
 use std::time::Duration;
 
-use ticketing_proto::client::internal::Holds;
+use ticketing_proto::client::internal::HoldTracker;
 use ticketing_proto::time::Instant;
 
 use super::shared::Shared;
@@ -15,7 +15,7 @@ use crate::clock;
 impl Shared {
     /// Completes after `duration`, or when the client is closed.
     pub(super) async fn pause(&self, duration: Duration) {
-        self.wait_until(clock::now() + duration, Holds::is_closed).await;
+        self.wait_until(clock::now() + duration, HoldTracker::is_closed).await;
     }
 
     /// Completes at `end`, or once the standby is sending no release. A program that exits next then leaves no lock to
@@ -26,7 +26,7 @@ impl Shared {
         self.warnings.thread.log();
     }
 
-    async fn wait_until(&self, end: Instant, is_over: fn(&Holds) -> bool) {
+    async fn wait_until(&self, end: Instant, is_over: fn(&HoldTracker) -> bool) {
         let watcher = (None, self.expiry.update(|leases, _| leases.watchers.next_number()));
         let _registration = DropGuard::new(watcher, |watcher| {
             let _waker = self.expiry.update(|leases, _| leases.watchers.remove(watcher));

@@ -8,7 +8,7 @@ use std::task::{Context, Poll, ready};
 use std::time::{Duration, SystemTime};
 
 use ticketing_proto::checkpoint::{Checkpoint, Report};
-use ticketing_proto::client::internal::{Ending, Hold, KeySet, Notice, TicketId};
+use ticketing_proto::client::internal::{Ending, KeySet, Notice, TicketId, TrackedHold};
 use ticketing_proto::client::{
     AcquireError, AcquireId, Broker, CallError, Grant, Issued, Loss, ReleaseError, ReleaseId, Released,
     ScopeInput,
@@ -121,7 +121,7 @@ impl Ticket {
     /// The client learns that an operator broke the lock only when it next renews.
     #[must_use]
     pub fn loss(&self) -> Option<Loss> {
-        self.with_hold(Hold::loss)
+        self.with_hold(TrackedHold::loss)
     }
 
     /// Returns why renewals have been refused since the last confirmed one, such as a revoked secret or key
@@ -186,7 +186,7 @@ impl Ticket {
         self.handle.expiry.update(|leases, now| leases.holds.end_work(now, self.id));
     }
 
-    fn with_hold<R>(&self, read: impl FnOnce(&Hold, Instant) -> R) -> R {
+    fn with_hold<R>(&self, read: impl FnOnce(&TrackedHold, Instant) -> R) -> R {
         self.handle.expiry.update(|leases, now| {
             read(leases.holds.get(self.id).expect("a hold is removed only with its ticket"), now)
         })

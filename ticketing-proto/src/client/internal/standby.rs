@@ -3,7 +3,7 @@
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
-use super::holds::Holds;
+use super::hold_tracker::HoldTracker;
 use crate::client::calls::Op;
 use crate::client::event::TicketId;
 use crate::client::{Broker, CallId, Event, ReleaseId};
@@ -18,7 +18,13 @@ pub struct Standby {
 
 impl Standby {
     /// Begins in `own` the releases and renewals that the `holds` of `client` need. Returns whether there were any.
-    pub fn begin(&mut self, now: Instant, own: &mut Broker, client: &Broker, holds: &mut Holds) -> bool {
+    pub fn begin(
+        &mut self,
+        now: Instant,
+        own: &mut Broker,
+        client: &Broker,
+        holds: &mut HoldTracker,
+    ) -> bool {
         let before = self.len();
         for (key, token) in holds.take_late_releases() {
             self.releases.push(own.release(now, &key, token));
@@ -39,7 +45,7 @@ impl Standby {
         now: Instant,
         own: &mut Broker,
         client: &mut Broker,
-        holds: &mut Holds,
+        holds: &mut HoldTracker,
     ) -> bool {
         let before = self.len();
         self.renewals.retain(|&id, &mut call| {

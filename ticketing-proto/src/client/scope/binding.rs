@@ -10,7 +10,7 @@ use crate::time::Instant;
 #[derive(Default, Debug)]
 pub(super) struct Binding {
     pending: Option<Pending>,
-    hold: Option<Hold>,
+    ticket: Option<BoundTicket>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -21,7 +21,7 @@ enum Pending {
 }
 
 #[derive(Debug)]
-struct Hold {
+struct BoundTicket {
     /// Its validity includes renewals, and ends at a loss.
     grant: Grant,
     /// The broker forgets the request ID at a loss, but the server's hold can outlast that and accept a job's failure.
@@ -31,7 +31,7 @@ struct Hold {
     early_loss: Option<Loss>,
 }
 
-impl Hold {
+impl BoundTicket {
     /// Applies what the broker has learnt, and returns the validity. A loss is final.
     fn follow(&mut self, now: Instant, broker: &Broker) -> ScopeInput {
         let Grant { key, token, valid_until } = &mut self.grant;
@@ -63,7 +63,7 @@ impl Binding {
                 let token = grant.token;
                 let request = broker.request_id(&grant.key, token);
                 let deadlines = broker.deadlines(&grant.key, token).expect("the ticket was just issued");
-                self.hold = Some(Hold { grant, request, deadlines, early_loss: None });
+                self.ticket = Some(BoundTicket { grant, request, deadlines, early_loss: None });
                 token
             })),
             Pending::Checkpoint(id) => ScopeInput::Checkpoint(broker.claim_advance(id)?),
@@ -84,16 +84,16 @@ impl Binding {
 
     /// Starts a request that needs the hold.
     fn send(&mut self, now: Instant, broker: &mut Broker, request: ScopeAction) -> Result<(), CallError> {
-        let hold = self.hold.as_ref().ok_or(CallError::NotHeld)?;
-        let key = &hold.grant.key;
-        let token = hold.grant.token;
+        let ticket = self.ticket.as_ref().ok_or(CallError::NotHeld)?;
+        let key = &ticket.grant.key;
+        let token = ticket.grant.token;
         self.pending = Some(match request {
             ScopeAction::Report(report) => Pending::Checkpoint(broker.report(now, key, token, report)),
             ScopeAction::Advance(report) => {
                 Pending::Checkpoint(broker.advance_checkpoint(now, key, token, report.number, report.time))
             }
             ScopeAction::ReportResult(report) => {
-                let request = hold.request.ok_or(CallError::Unsupported)?;
+                let request = ticket.request.ok_or(CallError::Unsupported)?;
                 Pending::Checkpoint(broker.report_result(now, key, token, request, report))
             }
             _ => return Ok(()),
@@ -119,7 +119,7 @@ impl Scope {
                 self.binding.abandon(now, broker);
             }
             let reply = self.binding.claim(now, broker);
-            let validity = self.binding.hold.as_mut().map(|hold| hold.follow(now, broker));
+            let validity = self.binding.ticket.as_mut().map(|ticket| ticket.follow(now, broker));
             validity.into_iter().chain(reply).for_each(|input| self.handle_input(now, input));
             self.handle_timeout(now);
             match self.poll_action(now)? {
@@ -135,11 +135,11 @@ impl Scope {
                     }
                 }
                 ScopeAction::Release => {
-                    let Grant { key, token, .. } = self.binding.hold.take()?.grant;
+                    let Grant { key, token, .. } = self.binding.ticket.take()?.grant;
                     self.binding.pending = Some(Pending::Release(broker.release(now, &key, token)));
                 }
                 ScopeAction::Discard => {
-                    let Grant { key, token, .. } = self.binding.hold.take()?.grant;
+                    let Grant { key, token, .. } = self.binding.ticket.take()?.grant;
                     broker.discard(now, key, token);
                 }
                 action => return Some(action),

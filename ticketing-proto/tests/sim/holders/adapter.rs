@@ -3,7 +3,7 @@
 use std::mem;
 use std::time::Duration;
 
-use ticketing_proto::client::internal::{HoldEvent, HoldWarning, Holds, Standby};
+use ticketing_proto::client::internal::{HoldEvent, HoldTracker, HoldWarning, Standby};
 use ticketing_proto::client::{Broker, BrokerConfig, Event};
 use ticketing_proto::server::Server;
 use ticketing_proto::time::Instant;
@@ -16,7 +16,7 @@ const STANDBY_TICK: Duration = Duration::from_millis(100);
 
 pub(super) struct Adapter {
     pub(super) broker: Broker,
-    pub(super) holds: Holds,
+    pub(super) holds: HoldTracker,
     sockets: Sockets,
     /// The events that wait for the driver.
     events: Vec<Event>,
@@ -47,7 +47,7 @@ impl Adapter {
     pub(super) fn new(plan: &Plan) -> Self {
         let mut broker = new_broker(Instant::ORIGIN, 0, plan);
         broker.excuse_pauses();
-        let mut holds = Holds::default();
+        let mut holds = HoldTracker::default();
         holds.enable_standby();
         Self {
             broker,

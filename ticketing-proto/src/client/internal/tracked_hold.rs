@@ -48,7 +48,7 @@ enum Close {
 
 /// A hold from its grant until its ticket and all its guards have ended.
 #[derive(Debug)]
-pub struct Hold {
+pub struct TrackedHold {
     pub(super) key: Key,
     set: KeySet,
     /// The end of the ticket's validity.
@@ -72,7 +72,7 @@ pub struct Hold {
     close: Close,
 }
 
-impl Hold {
+impl TrackedHold {
     pub(super) fn new(issued: &Issued, set: KeySet) -> Self {
         Self {
             key: issued.grant.key.clone(),

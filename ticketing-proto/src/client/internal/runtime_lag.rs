@@ -17,9 +17,9 @@ const LATE: Duration = Duration::from_millis(100);
 /// a slow runtime is answered promptly, so the latest answer alone says little.
 const MEMORY: u32 = 8;
 
-/// The times of a client's probes.
+/// How late the runtime answers a client's probes, and when the next one is due.
 #[derive(Default, Debug)]
-pub(super) struct Probes {
+pub(super) struct RuntimeLag {
     /// The number of holds that renew.
     holds: usize,
     /// The shortest interval that a hold has needed since there was none.
@@ -32,7 +32,7 @@ pub(super) struct Probes {
     pub(super) has_warned: bool,
 }
 
-impl Probes {
+impl RuntimeLag {
     /// Counts a hold that renews this `lease`. Returns whether the next deadline is new or has been missed.
     pub(super) fn add_hold(&mut self, now: Instant, lease: Duration) -> bool {
         let previous = self.next;
@@ -102,49 +102,49 @@ mod tests {
 
     #[test]
     fn the_shortest_lease_sets_the_interval_until_no_hold_renews() {
-        let mut probes = Probes::default();
-        assert_eq!(probes.poll_timeout(), None);
-        probes.add_hold(at(0), LONG);
-        assert_eq!(probes.poll_timeout(), Some(at(500)));
-        probes.add_hold(at(50), SHORT);
-        probes.add_hold(at(60), LONG);
-        assert!(!probes.take_due(at(149)));
-        assert!(probes.take_due(at(150)));
-        assert_eq!(probes.poll_timeout(), Some(at(250)));
+        let mut lag = RuntimeLag::default();
+        assert_eq!(lag.poll_timeout(), None);
+        lag.add_hold(at(0), LONG);
+        assert_eq!(lag.poll_timeout(), Some(at(500)));
+        lag.add_hold(at(50), SHORT);
+        lag.add_hold(at(60), LONG);
+        assert!(!lag.take_due(at(149)));
+        assert!(lag.take_due(at(150)));
+        assert_eq!(lag.poll_timeout(), Some(at(250)));
 
-        (0..3).for_each(|_| probes.remove_hold());
-        assert!(!probes.take_due(at(250)));
-        assert_eq!(probes.poll_timeout(), None);
-        probes.add_hold(at(300), LONG);
-        assert_eq!(probes.poll_timeout(), Some(at(800)));
+        (0..3).for_each(|_| lag.remove_hold());
+        assert!(!lag.take_due(at(250)));
+        assert_eq!(lag.poll_timeout(), None);
+        lag.add_hold(at(300), LONG);
+        assert_eq!(lag.poll_timeout(), Some(at(800)));
     }
 
     #[test]
     fn only_a_new_or_missed_deadline_needs_the_timer() {
-        let mut probes = Probes::default();
-        assert!(probes.add_hold(at(0), LONG));
-        probes.remove_hold();
-        assert!(!probes.add_hold(at(10), LONG));
-        assert!(probes.add_hold(at(20), SHORT));
-        assert!(!probes.add_hold(at(119), SHORT));
-        assert!(probes.add_hold(at(120), SHORT));
+        let mut lag = RuntimeLag::default();
+        assert!(lag.add_hold(at(0), LONG));
+        lag.remove_hold();
+        assert!(!lag.add_hold(at(10), LONG));
+        assert!(lag.add_hold(at(20), SHORT));
+        assert!(!lag.add_hold(at(119), SHORT));
+        assert!(lag.add_hold(at(120), SHORT));
     }
 
     #[test]
     fn a_slow_answer_counts_beyond_the_prompt_ones_that_follow() {
-        let mut probes = Probes::default();
-        probes.add_hold(at(0), LONG);
-        probes.handle_sent(at(500));
-        probes.handle_answer(at(599));
-        assert!(!probes.is_late(at(1000)));
+        let mut lag = RuntimeLag::default();
+        lag.add_hold(at(0), LONG);
+        lag.handle_sent(at(500));
+        lag.handle_answer(at(599));
+        assert!(!lag.is_late(at(1000)));
 
-        probes.handle_sent(at(1000));
-        probes.handle_sent(at(1500));
-        assert!(probes.is_late(at(1500)));
-        probes.handle_answer(at(1501));
-        probes.handle_sent(at(2000));
-        probes.handle_answer(at(2001));
-        assert!(probes.is_late(at(5500)));
-        assert!(!probes.is_late(at(5501)));
+        lag.handle_sent(at(1000));
+        lag.handle_sent(at(1500));
+        assert!(lag.is_late(at(1500)));
+        lag.handle_answer(at(1501));
+        lag.handle_sent(at(2000));
+        lag.handle_answer(at(2001));
+        assert!(lag.is_late(at(5500)));
+        assert!(!lag.is_late(at(5501)));
     }
 }

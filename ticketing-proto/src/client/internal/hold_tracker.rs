@@ -4,8 +4,8 @@ use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use core::mem;
 
-use super::hold::{Ending, Hold, KeySet, Notice};
-use super::probes::Probes;
+use super::runtime_lag::RuntimeLag;
+use super::tracked_hold::{Ending, KeySet, Notice, TrackedHold};
 use crate::client::event::TicketId;
 use crate::client::state::CLOSE_TIMEOUT;
 use crate::client::ticket_map::TicketMap;
@@ -20,11 +20,11 @@ use crate::time::Instant;
 pub enum HoldEvent {
     /// Wake the watchers of this ticket and its guards.
     Changed(TicketId),
-    /// Wake the driver's task. Call [`Holds::handle_probe_answer`] once the runtime has run it and polled its sockets.
+    /// Wake the driver's task. Call [`HoldTracker::handle_probe_answer`] once the runtime has run it and polled its sockets.
     Probe,
     /// Start the standby if necessary, and have it [begin its requests](super::Standby::begin).
     Standby,
-    /// The last of the [late releases](Holds::has_late_releases) has ended.
+    /// The last of the [late releases](HoldTracker::has_late_releases) has ended.
     Released,
 }
 
@@ -44,9 +44,9 @@ pub enum HoldWarning {
 /// They are separate from the broker, so that a ticket shows its loss on time while the driver is blocked in the
 /// broker's TLS configuration.
 #[derive(Default, Debug)]
-pub struct Holds {
-    holds: TicketMap<Hold>,
-    probes: Probes,
+pub struct HoldTracker {
+    holds: TicketMap<TrackedHold>,
+    lag: RuntimeLag,
     /// The warnings about terms that have ended.
     timers: Timers<TicketId>,
     events: VecDeque<HoldEvent>,
@@ -61,7 +61,7 @@ pub struct Holds {
     late_releases: usize,
 }
 
-impl Holds {
+impl HoldTracker {
     /// Declares that the adapter sends probes and runs a standby. Otherwise only the driver renews, until the close.
     pub const fn enable_standby(&mut self) {
         self.has_standby = true;
@@ -69,8 +69,8 @@ impl Holds {
 
     /// Adds the hold of a new ticket. Returns whether [`poll_timeout`](Self::poll_timeout) is new or has been missed.
     pub fn insert(&mut self, now: Instant, id: TicketId, issued: &Issued, set: KeySet) -> bool {
-        self.holds.insert(id, Hold::new(issued, set));
-        let has_deadline = issued.renewed_lease.is_some_and(|lease| self.probes.add_hold(now, lease));
+        self.holds.insert(id, TrackedHold::new(issued, set));
+        let has_deadline = issued.renewed_lease.is_some_and(|lease| self.lag.add_hold(now, lease));
         if self.is_closed() {
             self.close_hold(now, id);
         }
@@ -79,7 +79,7 @@ impl Holds {
 
     /// Returns a hold, until its ticket and its guards have ended.
     #[must_use]
-    pub fn get(&self, id: TicketId) -> Option<&Hold> {
+    pub fn get(&self, id: TicketId) -> Option<&TrackedHold> {
         self.holds.get(&id)
     }
 
@@ -150,7 +150,7 @@ impl Holds {
     fn remove(&mut self, now: Instant, id: TicketId, ending: Ending) {
         let Some(mut hold) = self.holds.remove(&id) else { return };
         if hold.renewed_lease.is_some() {
-            self.probes.remove_hold();
+            self.lag.remove_hold();
         }
         self.timers.set(&mut hold.timer, id, None);
         let is_late = self.releases_until.is_some_and(|until| until <= now);
@@ -163,7 +163,7 @@ impl Holds {
 
     fn stop_renewing(&mut self, id: TicketId) {
         if self.holds.get_mut(&id).and_then(|hold| hold.renewed_lease.take()).is_some() {
-            self.probes.remove_hold();
+            self.lag.remove_hold();
         }
     }
 
@@ -254,7 +254,7 @@ impl Holds {
     /// Counts the other tickets that are valid after the close, or whose guarded work may still be running.
     #[must_use]
     pub fn count_stranded(&self, now: Instant) -> usize {
-        let is_in_use = |hold: &Hold| hold.has_guards() || hold.loss(now).is_none();
+        let is_in_use = |hold: &TrackedHold| hold.has_guards() || hold.loss(now).is_none();
         self.holds.select(|hold| is_in_use(hold) && !hold.keeps_work(now)).len()
     }
 
@@ -277,25 +277,25 @@ impl Holds {
 
     /// Returns the holds that the standby must renew now.
     pub(super) fn due_for_standby(&self, now: Instant) -> Vec<TicketId> {
-        let is_late = self.probes.is_late(now);
+        let is_late = self.lag.is_late(now);
         self.holds.select(|hold| hold.needs_standby(now, is_late))
     }
 
     /// Returns whether the standby should keep its connections, because it may have to renew.
     #[must_use]
     pub fn wants_standby(&self, now: Instant) -> bool {
-        self.probes.has_holds() && (self.is_closed() || self.probes.is_late(now))
+        self.lag.has_holds() && (self.is_closed() || self.lag.is_late(now))
     }
 
     /// Reports the end of a [probe](HoldEvent::Probe).
     pub fn handle_probe_answer(&mut self, now: Instant) {
-        self.probes.handle_answer(now);
+        self.lag.handle_answer(now);
     }
 
     /// Returns when to call [`handle_timeout`](Self::handle_timeout).
     #[must_use]
     pub fn poll_timeout(&self) -> Option<Instant> {
-        let probe = if self.has_standby { self.probes.poll_timeout() } else { None };
+        let probe = if self.has_standby { self.lag.poll_timeout() } else { None };
         probe.into_iter().chain(self.timers.first().map(|(at, _)| at)).min()
     }
 
@@ -309,7 +309,7 @@ impl Holds {
             self.timers.set(&mut hold.timer, id, None);
             self.warnings.extend(hold.live_lease(now).map(|_| HoldWarning::Resigned(hold.key.clone())));
         }
-        if self.has_standby && self.probes.take_due(now) {
+        if self.has_standby && self.lag.take_due(now) {
             self.probe(now);
         }
         mem::take(&mut self.warnings)
@@ -330,20 +330,20 @@ impl Holds {
         if !self.is_driver_stopped {
             let blocked = self.blocked_key(now);
             self.warnings.extend(blocked.map(HoldWarning::Blocked));
-            self.probes.handle_sent(now);
+            self.lag.handle_sent(now);
             self.events.push_back(HoldEvent::Probe);
         }
     }
 
     /// Returns, once for each stall, a key whose whole lease the stall has lasted.
     fn blocked_key(&mut self, now: Instant) -> Option<Key> {
-        let stall = self.probes.stall(now);
-        if stall.is_zero() || self.probes.has_warned {
+        let stall = self.lag.stall(now);
+        if stall.is_zero() || self.lag.has_warned {
             return None;
         }
         let outlasted = self.holds.select(|hold| hold.live_lease(now).is_some_and(|lease| lease <= stall));
         let key = self.get(*outlasted.first()?)?.key.clone();
-        self.probes.has_warned = true;
+        self.lag.has_warned = true;
         Some(key)
     }
 
