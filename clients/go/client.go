@@ -9,12 +9,17 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"slices"
+	"strconv"
+	"strings"
 	"sync"
 	"time"
 )
 
-// warningTimeout is how long Close waits for the logger to take its own warnings.
-const warningTimeout = 500 * time.Millisecond
+const (
+	warningTimeout = 500 * time.Millisecond // how long Close waits for the logger to take its own warning
+	maxNamedKeys   = 3                      // in a warning
+)
 
 // A Client is safe for concurrent use. It connects on demand.
 type Client struct {
@@ -23,9 +28,10 @@ type Client struct {
 	open      context.Context // ends at Close
 	close     context.CancelFunc
 	tickets   ticketSet
-	calls     taskSet  // acquires and scoped calls
-	settling  taskSet  // cancels and releases, which can outlive their callers
-	stopping  sync.Map // has the tickets that have ended before their work, until Close reports them
+	calls     taskSet // acquires and scoped calls
+	settling  taskSet // cancels and releases, which can outlive their callers
+
+	closeWarning func() []task // calls warnOfHeldKeys once, however often the client is closed
 }
 
 // New checks the configuration and returns a client. Its errors match [ErrInvalid].
@@ -40,39 +46,57 @@ func New(config Config) (*Client, error) {
 	c := &Client{transport: transport, poll: roundUp(cmp.Or(config.Poll, 10*time.Second))}
 	c.tickets.tickets = map[*Ticket]struct{}{}
 	c.open, c.close = context.WithCancel(context.Background())
+	c.closeWarning = sync.OnceValue(c.warnOfHeldKeys)
 	return c, nil
 }
 
-// Close ends pending acquires and watches. Tickets are lost but not released, because their work may still be
-// running. Close waits up to 5 s for the work of scoped calls, jobs and leaders to return, and then for cancels
-// and releases that are in flight. If that work itself calls Close, the call takes the full 5 s.
+// Close ends pending acquires and watches, and every ticket, which then shows [ErrClosed]. It waits up to 5 s for
+// the work of scoped calls, jobs and leaders to return, and then for cancels and releases that are in flight. If
+// that work itself calls Close, the call takes the full 5 s.
 //
-// Work that takes longer is logged. Although its ticket shows [ErrClosed], its lock renews until the work returns,
-// and is then released. Close always returns nil.
+// Close releases no lock. Each one renews until it is released, and one warning names the keys that are still held.
+// Close always returns nil.
 func (c *Client) Close() error {
 	c.close()
 	c.tickets.wakeAll()
 	limit := newLimit(settleTimeout, nil)
 	limit.await(c.calls.running())
 	limit.await(c.transport.logging.running())
-	settling := c.settling.running()
-	// A program often exits right after Close, which would lose the warnings.
-	newLimit(warningTimeout, nil).await(c.warnOfRunningWork())
-	await(context.Background(), settling)
+	await(context.Background(), c.settling.running())
+	// A program often exits right after Close, which would lose the warning.
+	newLimit(warningTimeout, nil).await(c.closeWarning())
 	// The remaining holds keep their connections, because a server at its limit refuses new ones.
 	c.tickets.whenEmpty(c.transport.close)
 	return nil
 }
 
-// warnOfRunningWork logs each work that is still running, once however often the client is closed.
-func (c *Client) warnOfRunningWork() (warnings []task) {
-	const message = "work is still running after Close; its lock, unless lost, renews until the work returns"
-	for ticket := range c.stopping.Range {
-		if key, isUnreported := c.stopping.LoadAndDelete(ticket); isUnreported {
-			warnings = append(warnings, c.transport.log(slog.LevelWarn, message, "key", key))
-		}
+// warnOfHeldKeys starts to log the keys that the client still holds, if there are any.
+func (c *Client) warnOfHeldKeys() []task {
+	var keys []string
+	for _, t := range c.tickets.all() {
+		keys = append(keys, t.keys...)
 	}
-	return warnings
+	if len(keys) == 0 {
+		return nil
+	}
+	message := "the client has closed, but still holds " + nameKeys(keys) +
+		"; each lock renews until it is released, so release even a lost ticket"
+	return []task{c.transport.log(slog.LevelWarn, message)}
+}
+
+// nameKeys quotes the first few of the distinct keys, and counts the rest.
+func nameKeys(keys []string) string {
+	keys = slices.Sorted(slices.Values(keys))
+	keys = slices.Compact(keys)
+	var names []string
+	for _, key := range keys[:min(len(keys), maxNamedKeys)] {
+		names = append(names, strconv.Quote(key))
+	}
+	text := strings.Join(names, ", ")
+	if rest := len(keys) - len(names); rest > 0 {
+		return fmt.Sprintf("%s and %d more", text, rest)
+	}
+	return text
 }
 
 var errLostAtClose = fmt.Errorf("%w: %w", ErrLost, ErrClosed)

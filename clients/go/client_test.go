@@ -221,18 +221,6 @@ func TestReleaseOutlivesItsContextAndHappensOnce(t *testing.T) {
 	})
 }
 
-func TestCloseEndsTicketsWithoutReleasing(t *testing.T) {
-	simulate(t, Config{}, func(m *mock) {
-		ticket := m.hold(Options{})
-		m.is(m.client.Close(), nil)
-		<-ticket.Context().Done()
-		m.is(ticket.Err(), ErrLost)
-		_, err := m.acquire(Options{})()
-		m.is(err, ErrClosed)
-		m.expectSilence()
-	})
-}
-
 func TestRefusedSecretIsReadAgain(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "secret")
 	if err := os.WriteFile(path, []byte("old\n"), 0o600); err != nil {

@@ -4,16 +4,21 @@ package ticketing
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"log/slog"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 )
 
-const stillRunning = `WARN msg="ticketing: work is still running after Close; ` +
-	`its lock, unless lost, renews until the work returns" key=k`
+// warning returns a message as the text handler of slog writes it.
+func warning(message string) string { return fmt.Sprintf("WARN msg=%q", "ticketing: "+message) }
+
+func stillHolds(keys string) string {
+	return warning("the client has closed, but still holds " + keys +
+		"; each lock renews until it is released, so release even a lost ticket")
+}
 
 // workUntil returns work that ignores its context.
 func workUntil(end task) Leader {
@@ -30,60 +35,6 @@ func (m *mock) closeUnderWork() {
 	start := m.now()
 	m.is(m.client.Close(), nil)
 	m.equal(m.now()-start, 5*second)
-}
-
-func TestClosedClientRenewsUntilItsWorkReturns(t *testing.T) {
-	calls := map[string]func(*mock, Leader) error{
-		"lock":     func(m *mock, work Leader) error { return m.client.WithLock(m.Context(), "k", Options{}, work) },
-		"campaign": func(m *mock, work Leader) error { return m.client.Campaign(m.Context(), "k", Options{}, work) },
-		"job": func(m *mock, work Leader) error {
-			_, err := m.client.Once(m.Context(), "k", 5, OnceOptions{}, work)
-			return err
-		},
-	}
-	for name, call := range calls {
-		simulate(t, Config{}, func(m *mock) {
-			lines := m.captureLog()
-			end := make(task)
-			result := spawn(func() (any, error) { return nil, call(m, workUntil(end)) })
-			m.expect("acquire").grant(7, 0)
-			if name == "job" {
-				m.expectAdvance(0).checkpoint(4, 3)
-			}
-			m.closeUnderWork()
-			m.equal(len(lines), 1)
-			m.expectLog(lines, stillRunning)
-			for m.now() < 2*time.Minute {
-				m.expect("renew").grant(7, 0)
-			}
-			m.closeUnderWork()
-			m.equal(m.client.transport.closed.Load(), false)
-			close(end)
-			m.confirmRelease(true)
-			_, err := result()
-			m.is(err, ErrClosed)
-			m.expectSilence()
-			m.expectNoLine(lines)
-			m.equal(m.client.transport.closed.Load(), true)
-		})
-	}
-}
-
-func TestTicketEndsAtCloseAlthoughItsHoldRenews(t *testing.T) {
-	simulate(t, Config{}, func(m *mock) {
-		time.AfterFunc(1500*millisecond, func() { m.client.Close() })
-		result := m.withLock(m.Context(), Options{}, func(ctx context.Context, ticket *Ticket) error {
-			for ticket.Remaining() > 0 {
-				time.Sleep(second)
-			}
-			stoppedAt := m.now()
-			time.Sleep(time.Minute)
-			return fmt.Errorf("%v %v, %w, %w", stoppedAt, ticket.Remaining(), ticket.Err(), context.Cause(ctx))
-		})
-		m.expect("renew").grant(7, 0)
-		m.serveUntilRelease()
-		m.equal(result(), fmt.Sprintf("2s 0s, %v, %[1]v", errLostAtClose))
-	})
 }
 
 func TestWorkThatClosesItsClientKeepsItsHold(t *testing.T) {
@@ -116,40 +67,14 @@ func TestRenewalSurvivesACloseAndAnOutage(t *testing.T) {
 	})
 }
 
-func TestLossOrMaxHoldEndsTheRenewalAfterAClose(t *testing.T) {
-	for loss, lose := range map[error]func(*mock){
-		ErrNotHeld: func(m *mock) { m.expect("renew").refuse(409, "not_held") },
-		ErrExpired: func(m *mock) { m.dropUntil(30 * second) },
-		ErrMaxHold: func(m *mock) { m.expect("renew").grant(7, 0) },
-	} {
-		simulate(t, Config{}, func(m *mock) {
-			lines := m.captureLog()
-			end := make(task)
-			result := m.withLock(m.Context(), Options{MaxHold: 35 * second}, workUntil(end))
-			m.closeUnderWork()
-			lose(m)
-			m.expectSilence()
-			m.equal(m.client.transport.closed.Load(), true)
-			var last string
-			for len(lines) > 0 {
-				last = <-lines
-			}
-			m.contains(errors.New(last), fmt.Sprintf(`has lost its lock" key=k error=%q`, loss))
-			close(end)
-			m.confirmRelease(true)
-			m.equal(result(), errLostAtClose)
-		})
-	}
-}
-
-func TestCloseWarnsOfWorkThatHasLostItsLock(t *testing.T) {
+func TestCloseDoesNotWarnOfALockThatWasAlreadyLost(t *testing.T) {
 	simulate(t, Config{}, func(m *mock) {
 		lines := m.captureLog()
 		end := make(task)
 		result := m.withLock(m.Context(), Options{}, workUntil(end))
 		m.expect("renew").refuse(409, "not_held")
 		m.closeUnderWork()
-		m.expectOnlyLine(lines, stillRunning)
+		m.expectNoLine(lines)
 		m.expectSilence()
 		close(end)
 		m.confirmRelease(false)
@@ -157,10 +82,9 @@ func TestCloseWarnsOfWorkThatHasLostItsLock(t *testing.T) {
 	})
 }
 
-func TestCloseNeitherRenewsNorReportsABareTicketOrFinishedWork(t *testing.T) {
+func TestCloseNeitherRenewsNorReportsFinishedWork(t *testing.T) {
 	simulate(t, Config{}, func(m *mock) {
 		lines := m.captureLog()
-		m.hold(Options{})
 		var signalledAt time.Duration
 		result := m.withLock(m.Context(), Options{}, m.timeSignal(&signalledAt))
 		time.AfterFunc(second, func() { m.client.Close() })
@@ -172,16 +96,79 @@ func TestCloseNeitherRenewsNorReportsABareTicketOrFinishedWork(t *testing.T) {
 	})
 }
 
-func TestGrantThatRacesACloseStartsNoWorkAndIsNotRenewed(t *testing.T) {
+func TestGrantThatRacesACloseStartsNoWorkAndIsReleased(t *testing.T) {
 	simulate(t, Config{}, func(m *mock) {
 		lines := m.captureLog()
 		// These are the steps of a scoped call, with a close between the first two.
+		running := m.client.calls.add([]string{"k"})
 		ticket := m.hold(Options{})
-		m.client.Close()
+		closing := spawn(func() (any, error) { return nil, m.client.Close() })
+		synctest.Wait()
 		m.is(ticket.interruption(ticket.bind(m.Context())), ErrClosed)
+		finishing := spawn(func() (any, error) { return nil, ticket.finish() })
+		m.confirmRelease(true)
+		m.is(errorOf(finishing), ErrClosed)
+		m.client.calls.remove([]string{"k"}, running)
+		m.is(errorOf(closing), nil)
 		m.expectSilence()
 		m.expectNoLine(lines)
 	})
+}
+
+func TestGrantThatArrivesDuringACloseIsCancelled(t *testing.T) {
+	simulate(t, Config{}, func(m *mock) {
+		lines := m.captureLog()
+		result := m.acquire(Options{})
+		acquire := m.expect("acquire")
+		closing := spawn(func() (any, error) { return nil, m.client.Close() })
+		cancel := m.expect("cancel")
+		acquire.grant(7, 0)
+		cancel.respond(200, `{"cancelled": "hold"}`)
+		m.is(errorOf(result), ErrClosed)
+		m.is(errorOf(closing), nil)
+		m.expectSilence()
+		m.expectNoLine(lines)
+	})
+}
+
+func TestCloseDoesNotWarnOfATicketThatIsReleasedWhileItWaits(t *testing.T) {
+	simulate(t, Config{}, func(m *mock) {
+		lines := m.captureLog()
+		early := m.hold(Options{})
+		late := m.hold(Options{})
+		releasing := spawn(func() (any, error) { return nil, early.Release(m.Context()) })
+		slow := m.expect("release")
+		closing := spawn(func() (any, error) { return nil, m.client.Close() })
+		time.Sleep(second)
+		go func() { m.confirmRelease(true) }()
+		m.equal(late.Release(m.Context()), errLostAtClose)
+		slow.respond(200, `{"released": true}`)
+		m.is(errorOf(releasing), nil)
+		m.is(errorOf(closing), nil)
+		m.expectSilence()
+		m.expectNoLine(lines)
+	})
+}
+
+func TestCloseNamesThreeKeysAndCountsTheRest(t *testing.T) {
+	for held, want := range map[string]string{
+		"a a":       `"a"`,
+		"c a b":     `"a", "b", "c"`,
+		"e d c b a": `"a", "b", "c" and 2 more`,
+	} {
+		simulate(t, Config{}, func(m *mock) {
+			lines := m.captureLog()
+			for key := range strings.FieldsSeq(held) {
+				result := spawn(func() (*Ticket, error) { return m.client.Acquire(m.Context(), key, Options{Shared: true}) })
+				m.expect("acquire").grant(7, 0)
+				m.is(errorOf(result), nil)
+			}
+			go m.client.Close()
+			m.is(m.client.Close(), nil)
+			m.equal(len(lines), 1)
+			m.expectOnlyLine(lines, stillHolds(want))
+		})
+	}
 }
 
 func TestBlockedLoggerDelaysCloseOnlyBriefly(t *testing.T) {
@@ -193,7 +180,7 @@ func TestBlockedLoggerDelaysCloseOnlyBriefly(t *testing.T) {
 		synctest.Wait()
 		m.client.Close()
 		m.equal(m.now(), 5500*millisecond)
-		m.expectLog(lines, stillRunning)
+		m.expectLog(lines, stillHolds(`"k"`))
 		close(end)
 		m.confirmRelease(true)
 		m.is(result(), ErrClosed)

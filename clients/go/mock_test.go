@@ -80,8 +80,16 @@ func simulate(t *testing.T, config Config, test func(*mock)) {
 		client.transport.pool = m
 		client.transport.now = m.now
 		client.transport.lookupHost = m.lookupHost
+		defer m.exit()
 		test(m)
 	})
+}
+
+// exit stops the renewal of unreleased tickets, as the exit of the process does.
+func (m *mock) exit() {
+	for _, ticket := range m.client.tickets.all() {
+		ticket.lose(ErrReleased)
+	}
 }
 
 func (m *mock) now() time.Duration {

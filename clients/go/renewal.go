@@ -67,16 +67,13 @@ func (t *Ticket) signalAt() time.Duration {
 // the grace has begun or the client has closed. The caller holds the mutex.
 func (t *Ticket) checkValidity(now time.Duration) time.Duration {
 	left := min(t.validUntil, t.holdUntil) - now
-	isClosed := t.client.open.Err() != nil
-	if isClosed {
+	if t.client.open.Err() != nil {
+		// A close ends the ticket, but not the hold. Any unreleased ticket may have running work, and the next
+		// holder must not start before that work has stopped (SC-4).
 		t.invalidate(errLostAtClose)
 	}
 	switch {
 	case t.hasHoldEnded:
-		return 0
-	case isClosed && !t.isWorking:
-		// Running work keeps its hold, or the next holder could start before that work has stopped (SC-4).
-		t.end(errLostAtClose)
 		return 0
 	case left <= 0 && t.holdUntil <= t.validUntil:
 		t.end(ErrMaxHold)

@@ -5,6 +5,8 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
+	"log/slog"
 	"net"
 	"net/http"
 	"net/http/httptest"
@@ -33,8 +35,9 @@ func grantingServer(t *testing.T) (Config, *atomic.Int64) {
 
 func TestClosedClientsKeepNoSocketsOrGoroutines(t *testing.T) {
 	config, open := grantingServer(t)
+	config.Logger = slog.New(slog.NewTextHandler(io.Discard, nil))
 	before := runtime.NumGoroutine()
-	for range 10 {
+	for range 1000 {
 		client, _ := New(config)
 		ticket, err := client.Acquire(context.Background(), "k", Options{})
 		if err != nil {
@@ -63,6 +66,7 @@ func TestCallsAndListenersRetainNoMemory(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	defer func() { _ = held.Release(ctx) }()
 	const calls = 500
 	objectsAfterCalls := func(round int) int {
 		for call := range calls {

@@ -41,7 +41,7 @@ func expectWarning(t *testing.T, log, text string) {
 }
 
 const (
-	grantResult = `{"token": 7, "request_id": "ID", "waited": 0, "valid_for": 30}`
+	grantResult = `{"token": 7, "request_id": "ID", "waited": 0, "valid_for": 30, "released": true}`
 	stateResult = `{"version": "1", "holders": []}`
 )
 
@@ -182,7 +182,11 @@ func TestDefaultServerThatDoesNotAskForTheSecretIsRefused(t *testing.T) {
 		logOf(t, Config{Secret: Secret(secret)}, func(client *Client) {
 			// The default port may belong to any program.
 			client.transport.nodes[0].endpoint.port = url[strings.LastIndex(url, ":")+1:]
-			_, err = client.Acquire(context.Background(), "k", Options{})
+			var ticket *Ticket
+			ticket, err = client.Acquire(context.Background(), "k", Options{})
+			if err == nil {
+				err = ticket.Release(context.Background())
+			}
 		})
 		return cancels.Load() == 1, err
 	}

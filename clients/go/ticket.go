@@ -5,13 +5,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
 	"math"
 	"sync"
 	"time"
 )
 
-// A Ticket is a held lock. It renews its lease until it is released or lost, and is safe for concurrent use.
+// A Ticket is a held lock, which renews its lease. It is safe for concurrent use.
+//
+// Release even a lost ticket: after [Client.Close] the ticket is lost, but its lock renews until it is released.
 type Ticket struct {
 	client *Client
 	keys   []string
@@ -27,11 +28,10 @@ type Ticket struct {
 	validUntil, holdUntil, renewAt time.Duration
 	timer                          *time.Timer
 	cancelRenewal                  context.CancelFunc // nil before the first renewal
-	// The hold ends with the ticket, unless the client closes while the ticket's work is running.
+	// The hold ends with the ticket, unless a close of the client ends the ticket first.
 	hasHoldEnded bool
 
 	// These are for the work of a scoped call.
-	isWorking   bool
 	grace       time.Duration // 0 once the work has been signalled or has ended
 	budgetUntil time.Duration
 	cancelWork  context.CancelCauseFunc
@@ -66,7 +66,7 @@ func (t *Ticket) Slot() int { return t.slot }
 
 // Context returns a context that ends when the ticket is lost or released. It has the values of the context
 // passed to Acquire, and its [context.Cause] is [Ticket.Err]. It does not end at [Options.Grace], so a rollback
-// can use it.
+// can use it, but [Client.Close] ends it.
 func (t *Ticket) Context() context.Context { return t.ctx }
 
 // Remaining returns how long the lock stays held without another renewal, or 0 once the ticket has ended.
@@ -89,9 +89,9 @@ func (t *Ticket) Err() error {
 // String describes the ticket by its first key and its token.
 func (t *Ticket) String() string { return fmt.Sprintf("%s (token %d)", t.keys[0], t.token) }
 
-// Release stops renewal and frees the lock, within 5 s. Its error matches [ErrLost] if the hold had already
-// ended, [ErrNotHeld] if the server said so, and [ErrIndeterminate] if no node confirmed the release. Later
-// calls return the same result.
+// Release stops renewal and frees the lock, within 5 s, also after [Client.Close]. Its error matches [ErrLost] if
+// the ticket was already lost, [ErrNotHeld] if the server said so, and [ErrIndeterminate] if no node confirmed the
+// release. Later calls return the same result.
 //
 // If ctx ends first, the error matches ctx.Err(), and the release continues in the background. The end of
 // [Ticket.Context] does not count, so ctx may be that context or derive from it.
@@ -147,10 +147,9 @@ func (t *Ticket) end(cause error) {
 		return
 	}
 	t.hasHoldEnded = true
-	if t.isWorking && t.ctx.Err() != nil && errors.Is(cause, ErrLost) {
-		// The ticket and the call keep showing the close, so nothing else reveals this loss.
-		const message = "work that is still running after Close has lost its lock"
-		t.client.transport.log(slog.LevelWarn, message, "key", t.keys[0], "error", cause)
+	if t.ctx.Err() != nil && errors.Is(cause, ErrLost) {
+		// The ticket keeps showing the close, so nothing else reveals this loss.
+		t.client.transport.warn("the closed client has lost its lock on "+nameKeys(t.keys), cause)
 	}
 	t.invalidate(cause)
 	if t.cancelRenewal != nil {
@@ -170,9 +169,6 @@ func (t *Ticket) invalidate(cause error) {
 	}
 	t.grace = 0
 	t.cancel(cause)
-	if t.isWorking {
-		t.client.stopping.Store(t, t.keys[0])
-	}
 	if t.cancelWork != nil {
 		t.cancelWork(cause)
 	}

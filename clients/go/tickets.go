@@ -70,11 +70,14 @@ func (s *ticketSet) watch(now func() time.Duration, origin time.Time) {
 	})
 }
 
-func (s *ticketSet) wakeAll() {
+func (s *ticketSet) all() []*Ticket {
 	s.mutex.Lock()
-	tickets := slices.Collect(maps.Keys(s.tickets))
-	s.mutex.Unlock()
-	for _, t := range tickets {
+	defer s.mutex.Unlock()
+	return slices.Collect(maps.Keys(s.tickets))
+}
+
+func (s *ticketSet) wakeAll() {
+	for _, t := range s.all() {
 		t.wake()
 	}
 }

@@ -81,8 +81,6 @@ func main() {
 	fmt.Println("renewing")
 	<-killed.Done()
 	time.Sleep(lease)
-	for _, ticket := range tickets {
-		check(ticket.Err())
-	}
 	fmt.Println(sockets.Load())
+	concurrently(count, func(i int) error { return tickets[i].Release(ctx) })
 }
