@@ -9,7 +9,7 @@ const SLOT_MS = 5;
 const MAX_SPARE_SLOTS = 8;
 
 /** The runtime's own functions. Leases run in real time, so an application's fake timers must not stop them. */
-export const platform = { setTimeout, clearTimeout, setImmediate };
+export const platform = { setTimeout, clearTimeout, setImmediate, nextTick: process.nextTick };
 const slots = new Map<number, Slot>();
 /**
  * The slots whose timers have all been cancelled, oldest first. Starting and clearing runtime timers for each call
@@ -23,7 +23,7 @@ let isPlatformFake = areTimersFake();
 export function replaceFakeTimers(): void {
   if (!isPlatformFake) return;
   if (platform.setTimeout === setTimeout && platform.setImmediate === setImmediate) return;
-  Object.assign(platform, { setTimeout, clearTimeout, setImmediate });
+  Object.assign(platform, { setTimeout, clearTimeout, setImmediate, nextTick: process.nextTick });
   isPlatformFake = areTimersFake();
   for (const slot of slots.values()) slot.arm();
   if (deferred.length > 0) platform.setImmediate.call(undefined, runDeferred);
@@ -71,10 +71,14 @@ function hasOnlySpareSlots(): boolean {
   return spares.size > 0 && spares.size === slots.size;
 }
 
-/** Spare slots must not keep the process running, so they go unless a timer starts in this turn of the event loop. */
+/**
+ * Spare slots must not keep the process running, so they go unless the pending promise callbacks start a timer. That
+ * happens before the event loop continues. An immediate would give the loop work, so a `beforeExit` listener that
+ * calls the client would run for ever.
+ */
 function clearSpareSlotsIfIdle(): void {
   if (!hasOnlySpareSlots()) return;
-  defer(() => {
+  platform.nextTick.call(process, () => {
     if (hasOnlySpareSlots()) clearSpareSlots();
   });
 }
