@@ -1,9 +1,15 @@
+import type { LossReason } from "./errors.js";
 import { hasValidity } from "./reply.js";
 import { RESPONSE_TIMEOUT_MS, type Request } from "./request.js";
 
 /** Returns when a ticket with this validity renews its lease, which is in seconds (HR-2). */
 export function renewalDueAt(validUntil: number, lease: number): number {
   return validUntil - (lease * 2000) / 3;
+}
+
+/** Returns which limit a hold reaches first: the end of its validity, or its maximum. */
+export function lapseOf(validUntil: number, holdUntil: number): LossReason {
+  return holdUntil <= validUntil ? "max_hold" : "expired";
 }
 
 export function longestRenewalTimeout(lease: number): number {

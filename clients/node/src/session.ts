@@ -1,6 +1,7 @@
 import { baseUrls, type Config, checkNames, readCa, readSecret } from "./config.js";
 import { check, TicketingError } from "./errors.js";
 import { Expectations } from "./expectations.js";
+import { KeptHolds } from "./kept-holds.js";
 import { List } from "./list.js";
 import { checkNumber } from "./options.js";
 import type { Reply } from "./reply.js";
@@ -49,17 +50,18 @@ function createTransport(config: Config): Transport {
 export class Session {
   readonly transport: Transport;
   readonly standby: Standby;
+  readonly kept: KeptHolds;
   /** In seconds. */
   readonly poll: number;
   readonly closed = new Trigger();
-  /** The keys of each piece of work that is running, and that no close has warned of. */
-  readonly working = new List<readonly string[]>();
   /** Acquires and scoped calls. */
   readonly #tasks = new List<Promise<unknown>>();
   /** Cancels and releases, which can outlive their callers. */
   readonly #settling = new List<{ keys: readonly string[]; outcome: Promise<Outcome> }>();
   /** How many of those concern each key. */
   readonly #settlingKeys = new Map<string, number>();
+  /** Resolves when a close has stopped waiting for the tasks. */
+  #drained?: Promise<void>;
 
   constructor(config: Config) {
     checkNames(config);
@@ -69,6 +71,7 @@ export class Session {
     this.poll = seconds(pollMs);
     this.transport = createTransport(config);
     this.standby = new Standby(this.transport);
+    this.kept = new KeptHolds(this.standby, this.transport.warnings);
   }
 
   /** Makes {@link close} wait for an acquire or a scoped call. */
@@ -102,23 +105,15 @@ export class Session {
 
   async close(): Promise<void> {
     this.closed.abort(new TicketingError("closed", "the client is closed"));
-    await settledWithin(Promise.allSettled(this.#tasks.values()), SETTLE_TIMEOUT_MS);
+    // Calls share this wait. With work that hangs, a new one in each `beforeExit` would keep the process running.
+    this.#drained ??= settledWithin(Promise.allSettled(this.#tasks.values()), SETTLE_TIMEOUT_MS);
+    await this.#drained;
     while (this.#settling.last) await this.#settling.last.value.outcome;
     this.transport.close();
     this.standby.close();
     // A test runner could report them as leaks.
     clearSpareSlots();
-    this.#warnOfRunningWork();
-  }
-
-  #warnOfRunningWork(): void {
-    const keys = new Set(this.working.values().flat());
-    if (keys.size === 0) return;
-    while (this.working.first) this.working.first.remove();
-    const names = Array.from(keys, (key) => JSON.stringify(key)).join(", ");
-    this.transport.warnings.log(
-      `the client has closed, but work is still running under ${names}; make it stop when its signal aborts`,
-    );
+    this.kept.warn();
   }
 
   #countSettling(keys: readonly string[], change: number): void {

@@ -1,5 +1,5 @@
 // The main thread's side of the standby: a worker thread that renews tickets while the event loop is blocked or
-// slow, and the holds of work that outlasts its client.
+// slow, and the locks that a closed client still holds.
 
 import { Worker } from "node:worker_threads";
 import { IS_BUN } from "./runtime.js";
@@ -116,7 +116,7 @@ export class Standby {
   readonly #number = ++routes;
   readonly #transport: Transport;
   readonly #needsDefaultCas: boolean;
-  /** The seats of work that still runs although the client has started to close, each with its check. */
+  /** The seats of the locks that are still held although the client has started to close, each with its check. */
   readonly #adopted = new Map<Seat, (time: number) => void>();
   #isUser = false;
   #isClosed = false;
@@ -127,6 +127,10 @@ export class Standby {
     this.#transport = transport;
     const { ca, urls } = transport.route;
     this.#needsDefaultCas = !ca && urls.some((url) => /^https:/i.test(url));
+  }
+
+  get isRunning(): boolean {
+    return thread?.isRunning ?? false;
   }
 
   /** Starts the thread, unless it has started. That takes time, which a ticket should not lose. */
@@ -172,9 +176,9 @@ export class Standby {
 
   /**
    * Leaves the renewal of a seat to the thread, because its client is closing (SC-4). `check` must dismiss the seat
-   * once its hold has ended, as the work may never return.
+   * once its hold has ended, as the ticket may never be released.
    *
-   * The renewal must not keep a process with hanging work alive. On the main thread, a pending connect would do so
+   * The renewal must not keep the process alive. On the main thread, a pending connect would do so
    * even on a socket that is not referenced, whereas nothing in the thread does.
    */
   adopt(seat: Seat, check: (time: number) => void): void {

@@ -1,9 +1,10 @@
 /// <reference lib="esnext.disposable" preserve="true" />
 
-import { LOSSES, LockLostError, type LossReason } from "./errors.js";
+import { LockLostError, type LossReason } from "./errors.js";
 import { credentialFields, holdFields } from "./fields.js";
+import type { KeptHold } from "./kept-holds.js";
 import type { Terms } from "./options.js";
-import { longestRenewalTimeout, renewal, renewalDueAt } from "./renewal.js";
+import { lapseOf, longestRenewalTimeout, renewal, renewalDueAt } from "./renewal.js";
 import { type Reply, validUntil } from "./reply.js";
 import { MIN_BACKOFF_MS, type Outcome, type Request } from "./request.js";
 import { NOT_HELD, type Seat, validityOf } from "./seat.js";
@@ -28,7 +29,7 @@ const LAZY_SIGNAL = {
 
 /**
  * A held lock. It renews its lease, even during synchronous work, and keeps the process running until it is released
- * or lost.
+ * or lost. Release even a lost ticket, because its lock still renews after the client has closed.
  */
 export class Ticket implements AsyncDisposable {
   readonly #ended = new Trigger();
@@ -53,8 +54,8 @@ export class Ticket implements AsyncDisposable {
   #timer?: Timer;
   /** Where the standby finds the ticket, and leaves the results of its renewals. */
   #seat?: Seat;
-  /** The seat after a close, while the standby renews it for running work. */
-  #adopted?: Seat;
+  /** The lock, if a close has ended the ticket. */
+  #kept?: KeptHold;
   #subscription?: Subscription;
   #release?: Promise<ReleaseResult>;
   /** The release found the hold gone while the ticket should have been valid. */
@@ -88,7 +89,10 @@ export class Ticket implements AsyncDisposable {
     this.ended.throwIfAborted();
   }
 
-  /** Stops renewal and frees the lock, within 5 s. It never rejects, and later calls have the same result. */
+  /**
+   * Stops renewal and frees the lock, within 5 s, even if the client has closed. It never rejects, and later calls
+   * have the same result.
+   */
   release(): Promise<ReleaseResult> {
     const { keys } = this.#terms;
     this.#release ??= this.#session
@@ -138,7 +142,7 @@ export class Ticket implements AsyncDisposable {
     this.#budgetUntil = time + this.#terms.minWorkBudgetMs;
     this.#renewAt = this.#renewalDueAt();
     this.#onGrace = onGrace;
-    this.#subscription = this.#session.closed.subscribe(() => this.#onClosed(onGrace !== undefined));
+    this.#subscription = this.#session.closed.subscribe(() => this.#onClosed());
     const { keys, lease, graceMs } = this.#terms;
     const renewUntil = this.#holdUntil + graceMs;
     const hold = { key: keys[0] as string, token: this.token, id: this.#id, lease, renewUntil };
@@ -172,54 +176,22 @@ export class Ticket implements AsyncDisposable {
   stop(): void {
     this.remainingMs();
     this.#end();
-    // Synchronous work may have kept the standby's checks from running.
-    if (this.#adopted) this.#checkAdopted(now());
-    this.#endAdoption();
+    if (this.#kept) this.#session.kept.end(this.#kept);
   }
 
-  /** @internal Makes a close warn of the ticket's work, until the result is removed. */
-  noteWork(): Subscription {
-    return this.#session.working.push(this.#terms.keys);
-  }
-
-  /** The ticket ends, but the lease must not expire under work that is slow to stop (SC-4). */
-  #onClosed(isScoped: boolean): void {
-    if (isScoped && this.#seat) {
-      this.#session.standby.adopt(this.#seat, (time) => this.#checkAdopted(time));
-      this.#adopted = this.#seat;
-      this.#seat = undefined;
-    }
+  /** The ticket ends, but the lease must not expire under work that is still running (SC-4). */
+  #onClosed(): void {
+    const { keys } = this.#terms;
+    this.#kept = { keys, seat: this.#seat, validUntil: this.#validUntil, holdUntil: this.#holdUntil };
+    this.#seat = undefined;
+    this.#session.kept.add(this.#kept);
     this.#end("closed");
-  }
-
-  /** The ticket and the call keep showing the close, so only a warning reveals a later loss. */
-  #checkAdopted(time: number): void {
-    const state = this.#adopted?.state;
-    if (state === undefined) return;
-    const validity = validityOf(state);
-    if (time < Math.min(validity, this.#holdUntil)) return;
-    this.#endAdoption();
-    const cause = LOSSES[validity === NOT_HELD ? "not_held" : this.#lapseOf(validity)];
-    const key = JSON.stringify(this.#terms.keys[0]);
-    this.#session.transport.warnings.log(
-      `work that is still running after the close has lost its lock on ${key}: ${cause}`,
-    );
-  }
-
-  #endAdoption(): void {
-    if (this.#adopted) this.#session.standby.dismiss(this.#adopted);
-    this.#adopted = undefined;
-  }
-
-  /** Returns which limit a hold with this validity reaches first. */
-  #lapseOf(validUntil: number): LossReason {
-    return this.#holdUntil <= validUntil ? "max_hold" : "expired";
   }
 
   #remainingAt(time: number): number {
     if (time >= this.#renewalDueAt()) this.#readSeat();
     const left = Math.min(this.#validUntil, this.#holdUntil) - time;
-    if (left <= 0) this.#end(this.#lapseOf(this.#validUntil));
+    if (left <= 0) this.#end(lapseOf(this.#validUntil, this.#holdUntil));
     return this.ended.aborted ? 0 : left;
   }
 

@@ -19,14 +19,9 @@ export function checkWork(work: unknown, usage: string): void {
 
 /** @internal Waits for what the work of `ticket` has returned, or refuses it. */
 export async function finishWork<T>(returned: T | Promise<T>, ticket: Ticket): Promise<T> {
-  const note = ticket.noteWork();
-  try {
-    const value = await returned;
-    if (isObject(value)) await finishContents(value, ticket);
-    return value;
-  } finally {
-    note.remove();
-  }
+  const value = await returned;
+  if (isObject(value)) await finishContents(value, ticket);
+  return value;
 }
 
 async function finishContents(value: object, ticket: Ticket): Promise<void> {

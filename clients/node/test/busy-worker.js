@@ -1,8 +1,9 @@
 // Runs work that blocks the event loop from its first statement. Usage: busy-worker.js SCENARIO CONFIG OPTIONS
-import { read, readdirSync, readFileSync, writeSync } from "node:fs";
+import { read, readFileSync, writeSync } from "node:fs";
 import { text } from "node:stream/consumers";
 import { setTimeout as sleep } from "node:timers/promises";
 import { Client } from "ticketing-client";
+import { threads } from "./resources.js";
 
 const [scenario, ...rest] = process.argv.slice(2);
 const [config, options] = rest.map((json) => JSON.parse(json));
@@ -25,9 +26,6 @@ function blockUntilEndOfInput() {
 /** Returns the flags of standard output and standard error. */
 const streamFlags = () =>
   [1, 2].map((number) => /^flags:.*/m.exec(readFileSync(`/proc/self/fdinfo/${number}`, "utf8"))[0]).join();
-
-/** Returns the ids of this process's threads. */
-const threads = () => readdirSync("/proc/self/task");
 
 async function lockAndClose() {
   const client = connect();
@@ -84,6 +82,7 @@ const scenarios = {
     const tickets = await Promise.all(keys.map((key, index) => clients[index % 2].acquire(key)));
     print("blocked");
     blockWhile(() => tickets.some((ticket) => ticket.remainingMs() < 60_000));
+    await Promise.all(tickets.map((ticket) => ticket.release()));
     await Promise.all(clients.map((client) => client.close()));
   },
 };

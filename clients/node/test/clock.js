@@ -1,6 +1,11 @@
 // Controls the clocks and timers that the client uses.
 import os from "node:os";
+import { Worker } from "node:worker_threads";
 import { clearSpareSlots, platform } from "../dist/cjs/timer.js";
+
+// The standby must not learn of this process's tickets. Their clock is simulated, the mock blocks with their clients,
+// and renewals after a close could reach a later test's port. scenario.js runs clients in other processes.
+Worker.prototype.postMessage = () => {};
 
 // A suspension advances the wall clock and the uptime, but not the monotonic clock.
 export const offsets = { wall: 0, uptime: 0 };

@@ -4,13 +4,8 @@ import { createServer } from "node:http";
 import https from "node:https";
 import net from "node:net";
 import { text } from "node:stream/consumers";
-import { Worker } from "node:worker_threads";
 import { Client } from "ticketing-client";
 import { stopSimulation } from "./clock.js";
-
-// The mock blocks with this process's clients, and their clock is simulated, so the standby must not learn of their
-// tickets. standby.test.js runs its clients in other processes.
-Worker.prototype.postMessage = () => {};
 
 export const released = (request) => request.respond(200, { released: true });
 

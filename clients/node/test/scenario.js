@@ -16,6 +16,13 @@ export const HEALTHY = {
   release: released,
 };
 
+/** Returns the settings of a scenario in which Node allows no worker thread. */
+export function withoutWorkers() {
+  const known = (flag) => process.allowedNodeEnvironmentFlags.has(flag);
+  const permission = known("--permission") ? "--permission" : "--experimental-permission";
+  return { parameters: [permission, "--allow-fs-read=*", ...["--allow-net"].filter(known)] };
+}
+
 /** Returns a function that starts a scenario of a script in this directory. */
 export function scenariosOf(script) {
   const worker = fileURLToPath(new URL(script, import.meta.url));
@@ -23,7 +30,7 @@ export function scenariosOf(script) {
 }
 
 /** Starts a scenario of a script. `output` resolves with its lines once it has exited by itself. */
-function run(worker, t, scenario, config, options = {}, { parameters = flags, variables } = {}) {
+function run(worker, t, scenario, config, options = {}, { parameters = flags, variables, code = 0 } = {}) {
   const env = { ...process.env, NODE_NO_WARNINGS: "1", ...variables };
   const all = [...parameters, worker, scenario, JSON.stringify(config), JSON.stringify(options)];
   const child = spawn(runtime, all, { env, stdio: "pipe" });
@@ -36,7 +43,7 @@ function run(worker, t, scenario, config, options = {}, { parameters = flags, va
     else lines.push(line);
   });
   const output = once(child, "close").then((status) => {
-    assert.deepEqual(status, [0, null]);
+    assert.deepEqual(status, [code, null]);
     return lines;
   });
   return { blocked, output, unblock: () => child.stdin.end() };

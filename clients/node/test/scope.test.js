@@ -2,6 +2,7 @@ import assert from "node:assert/strict";
 import { once } from "node:events";
 import { PassThrough, Readable, Writable } from "node:stream";
 import { test } from "node:test";
+import { Seat } from "../dist/cjs/seat.js";
 import { Ticket } from "../dist/cjs/ticket.js";
 import { simulateTime, suspend } from "./clock.js";
 import { latch, released, start } from "./mock.js";
@@ -150,7 +151,7 @@ test("work may close its client, which then keeps no connection", { timeout: 20_
   await Promise.all([failed, once(release.socket, "close")]);
 });
 
-test("close warns once of work that still runs, and names its keys", async (t) => {
+test("close warns once of the locks that are still held, and names their keys", async (t) => {
   const warnings = [];
   const { client, expect } = await start(t, { onWarning: (message) => warnings.push(message) });
   const advance = simulateTime();
@@ -175,11 +176,70 @@ test("close warns once of work that still runs, and names its keys", async (t) =
   await Promise.all([closing, advance(200)]);
   await Promise.all([client.close(), advance(5100)]);
   assert.equal(warnings.length, 1);
-  assert.match(warnings[0], /still running under "slow", "a", "b";/);
+  assert.match(warnings[0], /still holds "slow", "a", "b";/);
   finish.open();
   released(await expect("release"));
   released(await expect("release"));
   await Promise.all(failures);
+});
+
+/** Starts a client that has a ticket for each of `keys`, and collects its warnings. */
+async function holdAll(t, keys) {
+  const warnings = [];
+  const mock = await start(t, { onWarning: (message) => warnings.push(message) });
+  const tickets = [];
+  for (const key of keys) {
+    const pending = mock.client.acquire(key, { shared: true });
+    (await mock.expect("acquire")).grant();
+    tickets.push(await pending);
+  }
+  return { ...mock, tickets, warnings };
+}
+
+test("the warning of a close names three keys, and counts the other distinct ones", async (t) => {
+  const { client, warnings } = await holdAll(t, "aabcde");
+  await client.close();
+  await client.close();
+  assert.deepEqual(warnings, [
+    'the client has closed, but still holds "a", "b", "c" and 2 more; each lock renews until it is released, ' +
+      "so release even a lost ticket",
+  ]);
+});
+
+test("close waits for the release of a ticket that it has ended, and then does not warn", async (t) => {
+  const { client, expect, tickets, warnings } = await holdAll(t, "a");
+  const events = [];
+  tickets[0].signal.addEventListener("abort", () => tickets[0].release());
+  const closing = client.close().then(() => events.push("closed"));
+  const release = await expect("release");
+  events.push("released");
+  released(release);
+  await closing;
+  assert.deepEqual([events, warnings], [["released", "closed"], []]);
+});
+
+test("close does not claim a lock that has expired unnoticed", async (t) => {
+  const { client, expect, tickets, warnings } = await holdAll(t, "a");
+  suspend(31_000);
+  await client.close();
+  const result = tickets[0].release();
+  (await expect("release")).respond(200, { released: false });
+  assert.equal(await result, "not_held");
+  assert.deepEqual(warnings, [
+    'the closed client has lost its lock on "a": no renewal was confirmed in time',
+  ]);
+});
+
+test("the release of a lock that was lost after a close leaves the next ticket in its seat alone", async (t) => {
+  const first = await holdAll(t, "a");
+  suspend(31_000);
+  await first.client.close();
+  const second = await holdAll(t, "b");
+  const free = t.mock.method(Seat.prototype, "free");
+  const result = first.tickets[0].release();
+  released(await first.expect("release"));
+  await result;
+  assert.deepEqual([free.mock.callCount(), second.tickets[0].signal.aborted], [0, false]);
 });
 
 test("a grant that races a close starts no work, and is given up", async (t) => {

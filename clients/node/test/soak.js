@@ -2,10 +2,10 @@
 import assert from "node:assert/strict";
 import { randomInt } from "node:crypto";
 import { once } from "node:events";
-import { readdirSync, readlinkSync } from "node:fs";
 import { setTimeout as sleep } from "node:timers/promises";
 import { Client, configFromEnv, LockLostError } from "ticketing-client";
 import { collectGarbage } from "./memory.js";
+import { sockets, threads } from "./resources.js";
 
 const LEASE_MS = 2000;
 /** Covers the modules that Node loads during the run, and V8's type feedback. */
@@ -16,17 +16,8 @@ const tally = { succeeded: 0, cancelled: 0, failed: 0, lost: 0, refused: 0 };
 /** The latest hold of each key. */
 const latest = new Map();
 
-function isSocket(descriptor) {
-  try {
-    return readlinkSync(`/proc/self/fd/${descriptor}`).startsWith("socket:");
-  } catch {
-    return false; // It was the descriptor of the listing.
-  }
-}
-
 async function usage() {
-  const sockets = readdirSync("/proc/self/fd").filter(isSocket).length;
-  return { threads: readdirSync("/proc/self/task").length, sockets, heap: await collectGarbage() };
+  return { threads: threads().length, sockets: sockets(), heap: await collectGarbage() };
 }
 
 /** Returns true if another call was granted the key so long ago that this hold must have ended. */

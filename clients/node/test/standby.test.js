@@ -7,7 +7,7 @@ import { join } from "node:path";
 import { describe, test } from "node:test";
 import { createPage, NOT_HELD, seatsOf, validityOf } from "../dist/seat.js";
 import { released, start } from "./mock.js";
-import { DUE, HEALTHY, runtime, scenariosOf, serve } from "./scenario.js";
+import { DUE, HEALTHY, runtime, scenariosOf, serve, withoutWorkers } from "./scenario.js";
 
 const run = scenariosOf("busy-worker.js");
 const ONLY_NODE = { skip: Boolean(process.env.RUNTIME) };
@@ -74,7 +74,7 @@ describe("while the event loop is blocked", { concurrency: 2, timeout: 300_000 }
     const mock = await start(t);
     const { output } = run(t, "manyTickets", { urls: mock.urls, secret: "first" });
     const acquire = ({ grant }) => grant(7n, 25);
-    const seen = serve(mock, { acquire, renew: ({ grant }) => grant(7n, 250) });
+    const seen = serve(mock, { acquire, renew: ({ grant }) => grant(7n, 250), release: released });
     assert.deepEqual(await output, ["succeeded"]);
     const holds = (kind) =>
       new Set(
@@ -175,10 +175,7 @@ describe("while the event loop is blocked", { concurrency: 2, timeout: 300_000 }
 
   test("where workers are not allowed, there is one warning", ONLY_NODE, async (t) => {
     const mock = await start(t);
-    const known = (flag) => process.allowedNodeEnvironmentFlags.has(flag);
-    const permission = known("--permission") ? "--permission" : "--experimental-permission";
-    const parameters = [permission, "--allow-fs-read=*", ...["--allow-net"].filter(known)];
-    const { output, unblock } = run(t, "twice", { urls: mock.urls }, {}, { parameters });
+    const { output, unblock } = run(t, "twice", { urls: mock.urls }, {}, withoutWorkers());
     unblock();
     serve(mock, HEALTHY);
     const [warning, ...rest] = await output;
