@@ -10,7 +10,7 @@ import anyio
 from support import PATIENCE
 from test_cancellation import LONG, CallTest
 
-from ticketing_client import LockLost
+from ticketing_client import AsyncClient, LockLost
 from ticketing_client._runtime import now
 
 
@@ -142,11 +142,15 @@ class Overrun(CallTest):
             await self.advance(0)
             self.assertEqual(await self.advance(200), (1, 0))
             self.assert_held(self.other, "k")
-            # The lock is not lost, so the close's own warning stays the only one.
-            self.assertEqual(await self.advance(200), (1, 0))
-            self.assertEqual(await self.advance(10.1), (2, 0))
+            self.assertEqual(await self.advance(200), (1, 1))
+            self.assertEqual(await self.advance(10.1), (2, 1))
+            warning = self.log.warning.call_args.args[0]
+            self.assertRegex(warning, "the client has closed.*cancelled every second")
+            self.assertNotIn("lost", warning)
 
-        self.check(scenario, kinds=[0])
+        for kind in (0, 1):
+            self.check(scenario, kinds=[kind])
+            self.locks = AsyncClient(self.address, secret_file=self.secret)
 
     def test_expiry_and_maximum_hold_count_from_when_the_loop_notices_them(self) -> None:
         async def scenario(_):

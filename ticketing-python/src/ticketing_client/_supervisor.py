@@ -27,6 +27,14 @@ ROLLBACK_TIMEOUT = 10.0  # from the end of the lock to the first repeated cancel
 CANCEL_INTERVAL = 1.0
 MIN_STOP_TIME = 1.0  # replaces a shorter grace, so that work that stops promptly is never reported
 _OVERDUE = "the work has outlived its lock"  # the message of a repeated cancellation
+_OVERRUN_AFTER_LOSS = (
+    "lock %r (token %d) is lost, but its cancelled work is still running; "
+    "from %d s after the loss, it is cancelled every second"
+)
+_OVERRUN_AFTER_CLOSE = (
+    "the client has closed, and the cancelled work under %r (token %d) is still running; "
+    "from %d s after its ticket would have expired, it is cancelled every second"
+)
 
 # A task that is cancelled while it awaits a thread ends before that thread does.
 _UNKNOWN_SHIELD = "this version of anyio does not show whether the cancelled work was shielded"
@@ -179,14 +187,12 @@ class Supervisor(Generic[T]):
         is_due = at >= self._cancel_again_at
         if self._is_working and not self._is_overdue and (is_due or at >= self._stop_by):
             self._is_overdue = True
-            if not self._ticket._hold.is_kept:  # the close logs work that keeps its lock
-                log.warning(
-                    "lock %r (token %d) is lost, but its cancelled work is still running; "
-                    "from %d s after the loss, it is cancelled every second",
-                    self._ticket.key,
-                    self._ticket.token,
-                    ROLLBACK_TIMEOUT,
-                )
+            log.warning(
+                _OVERRUN_AFTER_CLOSE if self._ticket._hold.loss is Loss.CLOSED else _OVERRUN_AFTER_LOSS,
+                self._ticket.key,
+                self._ticket.token,
+                ROLLBACK_TIMEOUT,
+            )
         if is_due:
             self._cancel_again_at = at + CANCEL_INTERVAL
             self._cancel_overdue()
