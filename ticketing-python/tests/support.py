@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import math
 import os
 import socket
 import subprocess
@@ -15,7 +16,8 @@ from pathlib import Path
 from typing import Any, Callable
 from unittest import mock
 
-from ticketing_client import AsyncClient, Client, Timeout
+from ticketing_client import AsyncClient, Client, Loss, Timeout, _driver
+from ticketing_client._broker import Broker
 
 PROGRAM = os.environ.get("TICKETING", "ticketing")
 PACKAGE = Path(__file__).resolve().parent.parent
@@ -71,6 +73,20 @@ async def warm_up_async(client: AsyncClient) -> AsyncClient:
     return client
 
 
+def stop_closed_clients() -> None:
+    """Ends the renewal of the tickets that a test has left, because a later test may reuse their server's port."""
+
+    def abandon(broker: Broker, _: float) -> None:
+        for hold in broker.holds.snapshot():
+            hold.lose(Loss.EXPIRED)
+        broker.releases.end_all(math.inf)
+
+    drivers = [driver for driver in _driver._running.copy() if driver._broker.is_closed]
+    for driver in drivers:
+        driver.order(abandon)
+    until(lambda: all(driver._is_over for driver in drivers))
+
+
 class Server:
     """`ticketing serve` on a port of its own."""
 
@@ -90,6 +106,7 @@ class Server:
 
 class ServerTest(unittest.TestCase):
     def setUp(self) -> None:
+        self.addCleanup(stop_closed_clients)
         files = tempfile.TemporaryDirectory()
         self.addCleanup(files.cleanup)
         self.files = Path(files.name)

@@ -1,39 +1,39 @@
-"""Closing a client ends its tickets, but a hold renews until its work has ended, and is then released (SC-4)."""
+"""The timing and the races of a close. `test_shutdown.py` has its rule for each way to hold a lock."""
 
 from __future__ import annotations
 
-import asyncio
 import gc
 import textwrap
-import threading
 import time
 import unittest
-from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, suppress
-from typing import Any, Callable
+from contextlib import ExitStack
+from typing import Any
 from unittest import mock
 
 from support import LEASE, PATIENCE, TERMS, ServerTest, until, warm_up
 from test_extension import Network, Request
 from test_processes import PATCH
+from test_shutdown import HELD
 
-from ticketing_client import AsyncClient, AsyncTicket, Client, LockLost, Loss, Released, Ticket, Unrecorded
-from ticketing_client._base import BaseTicket
+from ticketing_client import Client, Closed, LockLost, Loss, Released
+from ticketing_client._base import BaseTicket, check_budget
 from ticketing_client._broker import Broker
+from ticketing_client._frames import GRANT
 from ticketing_client._holds import Hold
+from ticketing_client._requests import Acquire
+from ticketing_client._terms import Terms
 
-SCOPED: dict[str, Any] = {"wait": PATIENCE, "lease": LEASE}
-RUNNING = r"work under 'k' \(token \d+\) is still running; the lock renews until that work ends"
+RUNNING = HELD.format("'k'")
 
 
 class ClosingNetwork(Network):
-    """Holds a 30 s lease under running work, and starts to close at time 0."""
+    """Holds a 30 s lease, and starts to close at time 0."""
 
-    def __init__(self, is_scoped: bool = True, is_entered: bool = True, **options: Any) -> None:
+    def __init__(self, is_scoped: bool = True, **options: Any) -> None:
         super().__init__()
         self.held = self.hold(**options)
         self.held.terms = self.held.terms._replace(is_scoped=is_scoped)
-        self.held.is_entered = is_entered
+        self.held.is_entered = is_scoped
         self.renewed_at: list[float] = []
         self.closed_at: list[float] = []
         self.serve = self._confirm_renewal
@@ -55,7 +55,7 @@ class ClosingNetwork(Network):
 
 
 class SimulatedClose(unittest.TestCase):
-    def test_hold_renews_until_its_work_ends_and_is_then_released(self) -> None:
+    def test_hold_renews_until_it_is_released(self) -> None:
         for is_scoped in (True, False):
             net = ClosingNetwork(is_scoped)
             net.advance(100)
@@ -99,25 +99,100 @@ class SimulatedClose(unittest.TestCase):
         net.broker.discard(net.now, net.held)
         net.take("R")
 
-    def test_bare_ticket_and_fixed_lease_end_with_the_close(self) -> None:
-        for net in (ClosingNetwork(False, is_entered=False), ClosingNetwork(False, auto_renew=False)):
-            net.advance(5)
-            self.assertEqual(len(net.closed), 2)
+    def test_release_that_reaches_the_broker_at_the_deadline_of_the_close_is_sent(self) -> None:
+        net = ClosingNetwork(is_scoped=False)
+        net.now = 5
+        net.broker.release(net.now, b"k", 7, net.outcomes.append)
+        net.step()
+        net.reply(net.take("R"), "R")
+        self.assertIs(net.outcomes[-1], Released.RELEASED)
 
-    def test_bare_ticket_is_not_renewed_or_released_beside_running_work(self) -> None:
+    def test_release_that_starts_before_the_deadline_and_reaches_the_broker_after_it_is_sent(self) -> None:
+        net = ClosingNetwork(is_scoped=False)
+        net.held.is_released = True
+        net.advance(6)
+        net.broker.discard(net.now, net.held)
+        net.take("R")
+        self.assertEqual(list(net.broker.warnings), [])
+
+    def test_fixed_lease_ends_with_the_close_and_only_its_block_is_reported(self) -> None:
+        for is_entered in (False, True):
+            net = ClosingNetwork(is_scoped=False, auto_renew=False)
+            net.held.is_entered = is_entered
+            net.advance(5)
+            self.assertEqual((len(net.closed), len(net.broker.warnings)), (2, is_entered))
+            for warning in net.broker.warnings:
+                self.assertRegex(warning, "work under 'k' .* is still running; the lock is not being renewed")
+
+    def test_fixed_lease_is_not_named_or_released_beside_a_renewing_lock(self) -> None:
         net = Network()
-        working = net.hold(7)
-        working.is_entered = True
-        bare = net.hold(8)
+        net.hold(7)
+        fixed = self.grant(net, "fixed", 8, auto_renew=False)
+        fixed.take()
         net.broker.close(net.now)
         net.advance(6)
-        net.broker.release(net.now, b"k", 8, net.outcomes.append)
-        self.assertEqual((bare.loss, net.outcomes[-1]), (Loss.CLOSED, Released.UNCONFIRMED))
+        net.broker.release(net.now, b"fixed", 8, net.outcomes.append)
+        self.assertEqual((net.outcomes[-1], list(net.broker.warnings)), (Released.UNCONFIRMED, [RUNNING]))
         net.take("K", after=4)
+
+    def test_close_does_not_wait_for_the_tickets_of_its_caller(self) -> None:
+        net = Network()
+        net.broker.end_tickets(net.now, [net.hold()])
+        net.broker.close(net.now, net.outcomes.append)
+        net.broker.handle_timeout(net.now)
+        self.assertEqual((net.outcomes, list(net.broker.warnings)), ([Loss.CLOSED, None], [RUNNING]))
+        net.take("K", after=10)
+
+    def test_lock_that_was_lost_before_the_close_is_not_renewed_or_reported(self) -> None:
+        net = Network()
+        net.hold()
+        net.reply(net.take("K", after=10), "N")
+        net.broker.close(net.now)
+        net.advance(15)
+        self.assertEqual((net.broker.is_stopped, net.requests, list(net.broker.warnings)), (True, [], []))
+
+    @staticmethod
+    def grant(net: Network, key: Any, token: int, **options: Any) -> Acquire:
+        """Returns an acquire whose caller has yet to take its grant."""
+        acquire = Acquire(Terms.check(key, 0, 60, 30, 1, False, **options), net.now)
+        net.broker.acquire(acquire, lambda _: None)
+        net.reply(net.take("A"), "A", GRANT.pack(token, 0))
+        return acquire
+
+    def test_grant_that_stays_unclaimed_is_released_and_gives_no_ticket(self) -> None:
+        net = Network()
+        acquire = self.grant(net, "k", 7)
+        net.broker.close(net.now)
+        net.reply(net.take("R", after=5), "R")
+        net.broker.handle_timeout(net.now)
+        self.assertEqual((net.broker.is_stopped, list(net.broker.warnings)), (True, []))
+        self.assertRaises(Closed, check_budget, acquire.grant)
+        net.broker.cancel(net.now, acquire)
+        self.assertEqual(net.broker.releases.expired, 0)
+
+    def test_grant_that_is_claimed_during_the_close_renews(self) -> None:
+        net = Network()
+        acquire = self.grant(net, "k", 7)
+        net.broker.close(net.now)
+        net.advance(4)
+        acquire.take()
+        net.take("K", after=6)
+
+    def test_warning_names_three_keys_and_counts_the_others(self) -> None:
+        for keys, named in (
+            (["a", ["b", "c"]], "'a', 'b', 'c'"),
+            (["e", ["d", "c"], "b", "a"], "'a', 'b', 'c' and 2 more"),
+        ):
+            net = Network()
+            for token, key in enumerate(keys, 1):
+                self.grant(net, key, token).take()
+            net.broker.close(net.now)
+            net.advance(5)
+            self.assertEqual(list(net.broker.warnings), [HELD.format(named)])
 
     def test_renewal_in_flight_survives_the_close(self) -> None:
         net = Network()
-        net.hold().is_entered = True
+        net.hold()
         net.take("K", after=10)
         net.broker.close(net.now)
         net.advance(16)
@@ -154,7 +229,7 @@ class SimulatedClose(unittest.TestCase):
             net.advance(end)
             net.step()
             self.assertEqual((net.broker.is_stopped, net.held.loss), (True, Loss.CLOSED))
-            self.assertEqual(net.broker.warnings[-1], f"lost 'k' (token 7) after the client closed ({reason.value})")
+            self.assertEqual(net.broker.warnings[-1], f"the closed client has lost its lock on 'k': {reason.value}")
 
     def test_hold_of_a_closed_event_loop_expires(self) -> None:
         net = ClosingNetwork()
@@ -213,103 +288,39 @@ class Close(ServerTest):
         self.assertEqual((ticket.loss, ticket.remaining()), (Loss.CLOSED, 0))
         self.assert_held(self.other, "k")
 
-    def assert_ends(self, client: Client | AsyncClient) -> None:
+    def assert_ends(self, client: Client) -> None:
         until(lambda: client._engine.driver._is_over and not client._engine.driver._jobs)
         self.assertEqual((bool(self.other.holders("k")), client.given_up), (False, 0))
-        messages = [call.args[1] for call in self.log.warning.call_args_list if "still running" in call.args[1]]
+        messages = [call.args[1] for call in self.log.warning.call_args_list if "still holds" in call.args[1]]
         self.assertEqual(len(messages), 1, messages)
         self.assertRegex(messages[0], RUNNING)
         self.log.reset_mock()
 
-    @staticmethod
-    def forms() -> list[Callable[[Client, Callable[[Ticket], None]], object]]:
-        def block(client: Client, work: Callable[[Ticket], None]) -> None:
-            with client.acquire("k", **TERMS) as ticket:
-                work(ticket)
-
-        def decorated(client: Client, work: Callable[[Ticket], None]) -> None:
-            lock = client.lock("k", **TERMS)
-            lock(lambda: work(lock.ticket))()
-
-        return [
-            block,
-            decorated,
-            lambda client, work: client.with_lock("k", lambda ticket, _: work(ticket), **SCOPED),
-            lambda client, work: client.once("k", 1, lambda ticket, _: work(ticket), **SCOPED),
-        ]
-
-    def test_work_that_polls_its_ticket_keeps_the_lock_after_another_thread_has_closed(self) -> None:
-        has_started = threading.Event()
-
-        def work(ticket: Ticket) -> None:
-            has_started.set()
-            until(lambda: not ticket.remaining())
-            self.assert_renews(ticket)
-
-        for form in self.forms():
-            has_started.clear()
-            with ThreadPoolExecutor() as threads, warm_up(self.client(self.address)) as client:
-                call = threads.submit(form, client, work)
-                self.assertTrue(has_started.wait(PATIENCE))
-            self.assert_failed_by_close(call.exception())
-            self.assert_ends(client)
-
-    def assert_failed_by_close(self, error: BaseException | None) -> None:
-        lost = error.__cause__ if isinstance(error, Unrecorded) else error
-        assert isinstance(lost, LockLost), repr(error)
-        self.assertEqual((lost.reason, lost.__cause__), (Loss.CLOSED, None))
-
-    def test_work_that_closes_its_own_client_keeps_the_lock(self) -> None:
-        def work(ticket: Ticket) -> None:
-            client.close()
+    def test_leaving_the_client_after_a_close_releases_the_callers_ticket(self) -> None:
+        with self.client(self.address) as client:
+            ticket = client.acquire("k", **TERMS)
             client.close()
             self.assert_renews(ticket)
+        self.assert_ends(client)
 
-        for form in self.forms():
-            client = self.client(self.address)
-            with self.assertRaises((LockLost, Unrecorded)) as raised:
-                form(client, work)
-            self.assert_failed_by_close(raised.exception)
-            self.assert_ends(client)
+    def test_direct_release_during_the_close_ends_the_renewal(self) -> None:
+        client = warm_up(self.client(self.address))
+        engine = client._engine
+        ticket = client.acquire("k", **TERMS)
+        with mock.patch("ticketing_client._broker.CLOSE_TIMEOUT", PATIENCE), client.acquire("block", **TERMS):
+            client.close()
+            with mock.patch("ticketing_client._direct.TIMEOUT", PATIENCE):
+                self.assertIs(ticket.release(), Released.RELEASED)
+            until(lambda: not ticket._hold.is_kept)
+        until(lambda: engine.driver._is_over)
 
-    def test_async_work_that_swallows_a_cancellation_keeps_the_lock(self) -> None:
-        async def block(client: AsyncClient, work: Any) -> None:
-            async with client.lock("k", **TERMS) as ticket:
-                await work(ticket)
-
-        async def main(form: Any) -> None:
-            started: asyncio.Future[AsyncTicket] = asyncio.get_running_loop().create_future()
-            may_end = asyncio.Event()
-
-            async def work(ticket: AsyncTicket) -> None:
-                started.set_result(ticket)
-                with suppress(asyncio.CancelledError):
-                    await may_end.wait()
-                await may_end.wait()
-
-            async with AsyncClient(self.address, secret_file=self.secret) as client:
-                call = asyncio.create_task(form(client, work))
-                ticket = await started
-            try:
-                await asyncio.to_thread(self.assert_renews, ticket)
-                self.assertFalse(call.done())
-            finally:
-                may_end.set()
-                await asyncio.wait([call])
-            self.assert_failed_by_close(call.exception())
-            self.assert_ends(client)
-
-        asyncio.run(main(block))
-        asyncio.run(main(lambda client, work: client.with_lock("k", work, **SCOPED)))
-        asyncio.run(main(lambda client, work: client.once("k", 1, work, **SCOPED)))
-
-    def test_renewal_continues_after_a_restart_of_the_server(self) -> None:
+    def test_manual_renewal_after_the_close_fails_and_the_automatic_one_continues(self) -> None:
         client = self.client(self.address)
-        with self.assertRaises(LockLost), client.acquire("k", **TERMS) as ticket:
-            client.close()
-            self.server.stop()
-            self.serve("--state-dir", str(self.files / "state"), address=self.address)
-            self.assert_renews(ticket)
+        ticket = client.acquire("k", **TERMS)
+        client.close()
+        self.assertRaises(LockLost, ticket.renew)
+        self.assert_renews(ticket)
+        self.assertIs(ticket.release(), Released.RELEASED)
         self.assert_ends(client)
 
     def test_work_may_release_its_ticket_after_the_close(self) -> None:
@@ -322,7 +333,7 @@ class Close(ServerTest):
 
     def test_collected_ticket_ends_the_renewal_and_releases_nothing(self) -> None:
         client = self.client(self.address)
-        ticket = client.acquire("k", **TERMS).__enter__()
+        ticket = client.acquire("k", **TERMS)
         client.close()
         self.assert_renews(ticket)
         del ticket
@@ -355,7 +366,7 @@ class Close(ServerTest):
             client.close()
         """
         for prelude in ("", PATCH):
-            self.assertRegex(self.run_closing(program, prelude), r"\A[^\n]*is still running[^\n]*\n\Z")
+            self.assertRegex(self.run_closing(program, prelude), r"\A[^\n]*still holds[^\n]*\n\Z")
 
     def test_exit_sends_the_release_and_a_forked_child_does_not(self) -> None:
         program = """

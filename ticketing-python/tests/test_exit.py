@@ -67,8 +67,19 @@ class Exit(ServerTest):
         for key, program in programs.items():
             with self.subTest(key):
                 errors = self.run_program(self.address, program, "import atexit")
-                self.assertRegex(errors, r"\Aclosing the client with 1 lock\(s\) held.*expire.*\n\Z")
+                self.assertRegex(errors, rf"\Athe client has closed, but still holds '{key}'.*\n\Z")
                 self.assert_held(self.other, key)
+
+    def test_closing_leaves_a_fixed_lease_to_expire(self) -> None:
+        program = """
+            ticket = client.acquire("k", auto_renew=False, **TERMS)
+            client.close()
+            until(lambda: len(sys._current_frames()) == 1)
+            assert ticket.release() is Released.UNCONFIRMED
+        """
+        errors = self.run_program(self.address, program)
+        self.assertRegex(errors, r"\Aclosing the client with 1 lock\(s\) held.*expire.*\n\Z")
+        self.assert_held(self.other, "k")
 
     def test_pending_releases_and_cancels_finish(self) -> None:
         program = f"""

@@ -177,6 +177,14 @@ class Leaks(ServerTest):
                 client._engine.driver.check_later(0, lambda: "logged by a client thread")
                 client.close()
             until(lambda: usage() == before)
+
+            for _ in range(1000):
+                client = Client.from_env()
+                ticket = client.acquire("k", **TERMS)
+                client.close()
+                assert ticket.release() is Released.RELEASED
+                clients.append(client)  # so that no finalizer cleans up
+            until(lambda: usage() == before)
         """
         self.run_program(self.serve(), program, textwrap.dedent(prelude))
 

@@ -415,6 +415,7 @@ class AsyncClient(BaseClient):
 class AsyncTicket(BaseTicket):
     """A held lock. It renews until it is released, unless it was acquired with `auto_renew=False`.
 
+    Release even a lost ticket, because closing the client ends the ticket but not its renewal.
     As a context manager, it releases the lock on exit, and raises `LockLost` if the hold had already ended.
     A garbage-collected ticket stops renewing and expires, with an `UnreleasedTicketWarning`.
     """

@@ -220,10 +220,10 @@ class BaseClient(Handle):
         self._is_closed = True
         own = [hold for hold in self._engine.broker.holds.snapshot() if hold.owner and hold.owner == caller]
         idle = [hold for hold in own if not hold.is_entered]
-        count = sum(hold.remaining(now()) > 0 for hold in idle)
-        if count and releases:
-            log.warning("closing the client releases %d lock(s) that the caller still holds", count)
-        elif count:
+        valid = [hold for hold in idle if hold.remaining(now())]
+        if valid and releases:
+            log.warning("closing the client releases %d lock(s) that the caller still holds", len(valid))
+        elif count := sum(not hold.is_renewing for hold in valid):  # the broker reports those that renew
             log.warning(
                 "closing the client with %d lock(s) held; they stay held until their leases expire; "
                 "use `with` to release a lock when its work ends",
@@ -236,7 +236,7 @@ class BaseClient(Handle):
                 broker.close(at, tell)
             else:  # the caller has yet to leave its `with` block
                 broker.close(at)
-                broker.report_running_work(at)
+                broker.report_holds(at)
                 tell(None)
 
         return close

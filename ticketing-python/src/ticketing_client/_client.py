@@ -360,8 +360,8 @@ class Client(BaseClient):
     def close(self) -> None:
         """Stops `with_lock` calls and jobs, waits up to 5 s for releases, and closes.
 
-        A scoped call or `with` block that is still running loses its ticket, but its lock renews until it ends, and is
-        then released. Other unreleased tickets are left to expire.
+        Each unreleased ticket then shows `Loss.CLOSED`, but its lock keeps renewing until the ticket is released. A
+        fixed lease is left to expire.
         """
         self._engine.driver.wait(self._close(_current_owner(), releases=False), None)
 
@@ -376,6 +376,7 @@ class Client(BaseClient):
 class Ticket(BaseTicket):
     """A held lock. It renews until it is released, unless it was acquired with `auto_renew=False`.
 
+    Release even a lost ticket, because closing the client ends the ticket but not its renewal.
     As a context manager, it releases the lock on exit, and raises `LockLost` if the hold had already ended.
     A garbage-collected ticket stops renewing and expires, with an `UnreleasedTicketWarning`.
     """

@@ -25,7 +25,7 @@ from ._driver import Driver, Order
 from ._frames import GRANT, Frame, encode, release_payload, take_frame
 from ._holds import Hold
 from ._requests import Acquire, AcquireOutcome, Link, ReleaseOutcome, Tell
-from ._results import AcquireError, Busy, Indeterminate, Released, Timeout
+from ._results import AcquireError, Busy, Indeterminate, Loss, Released, Timeout
 from ._runtime import ForkGuard, active_gevent, now, original, start_thread
 from ._sockets import NO_SIGPIPE, reach, reraise_if_interrupt
 from ._uwsgi import is_uwsgi_master
@@ -237,7 +237,7 @@ class Direct:
         self._idle.append(connection)
         self._broker.holds.remove(hold)
         if hold.watchers or self._broker.is_closing:
-            self._driver.order(lambda *_: hold.notify())
+            self._driver.order(lambda *_: hold.lose(Loss.NOT_HELD))  # also ends a renewal that a close has kept
         return Released.RELEASED if frame.op == "R" else Released.NOT_HELD
 
     def _release_again(self, hold: Hold, connection: Connection) -> ReleaseOutcome:

@@ -48,7 +48,7 @@ Question = Callable[[Broker, float, Tell[T]], object]
 
 SETTLE_TIMEOUT = 5.0
 LOG_TIMEOUT = 2.0  # for pending warnings at exit
-LATE_RELEASE_TIMEOUT = 0.5  # at exit, for the release of work that has outlasted the close
+LATE_RELEASE_TIMEOUT = 0.5  # at exit, for a release that follows the close
 
 _running: set[Driver] = set()
 _logging: dict[Callable[[], None], int] = {}  # the unfinished jobs that log, each with its process id

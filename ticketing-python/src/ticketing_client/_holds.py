@@ -35,8 +35,9 @@ class Hold:
     uses_reports = False  # a connection with the jobs feature has carried one of its advances
     has_timer_failed = False  # an exception in one of its timers has been logged
     has_result = False  # `Reports` has taken the result of its job
-    is_kept = False  # a close has ended the ticket, but the hold renews until its work releases it (SC-4)
-    is_work_reported = False  # a close has logged that its work is still running
+    is_unclaimed = False  # the broker has passed the grant to a caller that has yet to take it
+    is_kept = False  # a close has ended the ticket, but the hold renews until it is released (SC-4)
+    delays_close = True  # false if the caller of `close` has the ticket, and so cannot release it meanwhile
 
     def __init__(
         self, terms: Terms, token: int, valid_until: float, now: float, request_id: bytes = b"", slot: int = 0
@@ -75,11 +76,6 @@ class Hold:
     def expiry(self) -> Loss:
         """The reason for a loss at `ends_at`."""
         return Loss.MAX_HOLD if self.lease_until >= self.max_until else Loss.EXPIRED
-
-    @property
-    def has_work(self) -> bool:
-        """Whether a `with` block or scoped call is running."""
-        return self.is_entered and not self.is_released
 
     def cannot_end(self) -> bool:
         """Returns whether the block or scoped call will never release the hold, so that its renewals must stop."""
@@ -148,13 +144,11 @@ class Hold:
         return LockLost(self.key.decode(), self.token, loss, self.renewal_error if loss is Loss.EXPIRED else None)
 
     def lose(self, loss: Loss) -> None:
-        """Ends the ticket. Any loss but a close also ends the renewal of running work."""
+        """Ends the ticket. Any loss but a close also ends the renewal."""
         if loss is not Loss.CLOSED:
             self.is_kept = False
         if not (self.loss or self.is_released):
             self.loss = loss
-            # A block sets `is_entered` and then reads `loss`, so it either does not start or is seen here.
-            self.is_kept = loss is Loss.CLOSED and self.is_entered and self.is_renewing
         self.notify()
 
     def notify(self) -> Exception | None:
@@ -205,6 +199,9 @@ class Holds:
             if self.find(key, blocker.holder.token) or (blocker.holder_count > 1 and self._shared.get(key)):
                 return dataclasses.replace(blocker, is_own=True)
         return blocker
+
+    def any(self, condition: Callable[[Hold], bool]) -> bool:
+        return any(map(condition, self._holds.copy().values()))
 
     def snapshot(self) -> list[Hold]:
         return list(dict.fromkeys(self._holds.copy().values()))

@@ -194,12 +194,13 @@ class Releases:
         if now >= release.pauses_until and not release.is_doubted:
             self._wanting[release] = None
 
-    def end_all(self) -> None:
+    def end_all(self, started_before: float) -> None:
         self.expired += len(self.backlog)
         self.backlog.clear()
         for release in list(self._releases.values()):
-            self.expired += not release.callers
-            self._end(release, Released.UNCONFIRMED)
+            if release.started < started_before:
+                self.expired += not release.callers
+                self._end(release, Released.UNCONFIRMED)
 
     def _end(self, release: Release, outcome: ReleaseOutcome) -> None:
         self._background.discard(release)

@@ -76,10 +76,8 @@ class Renewals:
             hold.check_at = hold.ends_at
 
     def _lose(self, hold: Hold, loss: Loss) -> None:
-        if hold.is_kept and hold.has_work:  # the ticket has already ended, so it cannot report this loss
-            self._warnings.append(
-                f"lost {hold.key.decode()!r} (token {hold.token}) after the client closed ({loss.value})"
-            )
+        if hold.is_kept and not hold.is_released:  # the ticket has already ended, so it cannot report this loss
+            self._warnings.append(f"the closed client has lost its lock on {hold.key.decode()!r}: {loss.value}")
         hold.lose(loss)
 
     def renew(

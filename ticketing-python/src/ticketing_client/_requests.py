@@ -162,6 +162,7 @@ class Acquire(Deadlined):
 
     def succeed(self, grant: Hold) -> None:
         self.grant = grant
+        grant.is_unclaimed = True
         self._untaken.append(grant)
         self._report(grant)
 
@@ -177,7 +178,8 @@ class Acquire(Deadlined):
     def take(self) -> bool:
         """Claims the grant. The caller races the broker's deadline timer, and the atomic `pop` lets only one win."""
         with suppress(IndexError):
-            self._untaken.pop()
+            grant = self._untaken.pop()
+            grant.is_unclaimed = False
             return True
         return False
 
@@ -189,6 +191,7 @@ class Release:
         self.key = key
         self.token = token
         self.origin = origin  # the granting link and its session, which is tried first (CR-2)
+        self.started = now
         self.deadline = now + RELEASE_TIMEOUT
         self.callers: list[tuple[float, Tell[ReleaseOutcome]]] = []  # each with its deadline, earliest first
         self.links: set[Link] = set()  # the links with an unanswered attempt
