@@ -229,12 +229,12 @@ public final class Client implements AutoCloseable {
     }
 
     /**
-     * Ends pending acquires and watches, and waits for cancels and releases that are in flight. Tickets are
-     * lost but not released, because their work may still be running. Scoped calls and leaders are
-     * interrupted, and get up to 5 s to finish and release their locks.
+     * Ends pending acquires and watches, and waits for cancels and releases that are in flight. Scoped calls
+     * and leaders are interrupted, and get up to 5 s to finish and release their locks.
      *
-     * <p>Work that takes longer is logged. Although its ticket shows {@link Loss#CLOSED}, its lock renews
-     * until the work returns, and is then released. That does not keep the JVM from exiting.
+     * <p>Every ticket then shows {@link Loss#CLOSED}, but its lock renews until it is released, because its
+     * work may still be running. One warning names the keys that are still held. The renewal does not keep
+     * the JVM from exiting. See "Shutdown" in docs/clients.md.
      */
     @Override
     public void close() {

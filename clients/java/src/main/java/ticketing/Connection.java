@@ -91,6 +91,11 @@ final class Connection {
         }
     }
 
+    /** Returns true while a request is in flight. An idle connection has an empty one. */
+    boolean isBusy() {
+        return channel.isOpen() && request.capacity() > 0;
+    }
+
     /** Returns true while {@link Handshakes} owns the TLS layer, so the loop must not touch it. */
     boolean isSuspended() {
         return isSuspended;

@@ -69,7 +69,10 @@ public final class DistributedLock implements Lock {
         return take(millisRoundedUp, true);
     }
 
-    /** Ends one hold. The outermost call releases the lock as {@link Ticket#close} does. */
+    /**
+     * Ends one hold. The outermost call releases the lock as {@link Ticket#close} does. Call it even after a
+     * loss, because the lock of a closed client renews until then.
+     */
     @Override
     public void unlock() {
         Ticket ticket = ticket();

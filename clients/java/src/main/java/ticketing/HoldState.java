@@ -4,7 +4,7 @@ package ticketing;
  * The part of a {@link Ticket} that both callers and the {@link Loop} change. They replace it atomically.
  *
  * @param graceMs 0 for a plain ticket, and once the work has ended
- * @param isWorking true while the work of a scoped call is running
+ * @param isWorking true until the work of a scoped call has ended
  * @param loss why the ticket has ended, or null after a release
  * @param signal why the work was told to stop, or null; the grace sets it while the ticket is still valid
  */
@@ -13,15 +13,15 @@ record HoldState(Phase phase, long validUntil, long graceMs, boolean isWorking, 
     enum Phase {
         VALID,
         /**
-         * A close has ended the ticket under running work. The hold still renews, or the next holder could
-         * start before that work has stopped (SC-4).
+         * A close has ended the ticket. The hold renews until the release, because only that shows that the
+         * work has stopped. The next holder could otherwise start under it (SC-4).
          */
         CLOSED,
         ENDED
     }
 
     static HoldState granted(long validUntil, long graceMs) {
-        return new HoldState(Phase.VALID, validUntil, graceMs, false, null, null);
+        return new HoldState(Phase.VALID, validUntil, graceMs, true, null, null);
     }
 
     /** Returns whether the ticket has ended, which its hold may outlast. */
@@ -37,15 +37,8 @@ record HoldState(Phase phase, long validUntil, long graceMs, boolean isWorking, 
         return new HoldState(phase, Math.max(validUntil, until), graceMs, isWorking, loss, signal);
     }
 
-    HoldState withWork() {
-        return new HoldState(phase, validUntil, graceMs, true, loss, signal);
-    }
-
     HoldState withoutWork() {
-        if (!isWorking) {
-            return this;
-        }
-        return new HoldState(hasEnded() ? Phase.ENDED : phase, validUntil, 0, false, loss, signal);
+        return new HoldState(phase, validUntil, 0, false, loss, signal);
     }
 
     HoldState inGrace() {
@@ -53,7 +46,7 @@ record HoldState(Phase phase, long validUntil, long graceMs, boolean isWorking, 
     }
 
     HoldState closed() {
-        return hasEnded() ? this : enter(isWorking ? Phase.CLOSED : Phase.ENDED, Loss.CLOSED);
+        return hasEnded() ? this : enter(Phase.CLOSED, Loss.CLOSED);
     }
 
     /** Ends the hold. The reason is null for a release. */

@@ -7,8 +7,10 @@ import java.nio.channels.SelectionKey;
 import java.nio.channels.Selector;
 import java.util.Queue;
 import java.util.concurrent.ConcurrentLinkedQueue;
+import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicInteger;
 import java.util.concurrent.atomic.AtomicLong;
+import java.util.concurrent.locks.LockSupport;
 import java.util.function.LongPredicate;
 
 /**
@@ -32,6 +34,8 @@ final class Inbox {
     private final ByteBuffer input = ByteBuffer.allocateDirect(64);
     private final Pipe pipe;
     private final SelectionKey pipeKey;
+    /** The loop's thread, or null until it first parks. */
+    private volatile Thread sleeper;
 
     Inbox() throws IOException {
         pipe = Pipe.open();
@@ -63,6 +67,7 @@ final class Inbox {
         long planned = wakeAt.get();
         if (planned != AWAKE && isUrgent.test(planned) && wakeAt.getAndSet(AWAKE) != AWAKE) {
             ring();
+            LockSupport.unpark(sleeper);
         }
         return true;
     }
@@ -83,14 +88,32 @@ final class Inbox {
         return !tasks.isEmpty();
     }
 
-    /** Waits until a connection is ready, an urgent task arrives or a time has come. */
-    void select(long now, long until) throws IOException {
+    /** Returns true if a connection has a request in flight. */
+    boolean awaitsResponse() {
+        return selector.keys().stream()
+                .anyMatch(key -> key.attachment() instanceof Connection connection && connection.isBusy());
+    }
+
+    /**
+     * Waits until a connection is ready, an urgent task arrives or a time has come.
+     *
+     * @param parks true to wait outside the selector, where no connection can end the wait
+     */
+    void select(long now, long until, boolean parks) throws IOException {
+        if (parks) {
+            sleeper = Thread.currentThread();
+        }
         Thread.interrupted(); // A pending interruption would make every select return immediately.
         // A task is either added before the test below, or its thread sees this time.
         wakeAt.set(until);
         if (until <= now || hasTasks()) {
             wakeAt.set(AWAKE);
             selector.selectNow();
+        } else if (parks) {
+            if (selector.selectNow() == 0) {
+                LockSupport.parkNanos(TimeUnit.MILLISECONDS.toNanos(until - now));
+            }
+            wakeAt.set(AWAKE);
         } else {
             selector.select(until - now);
             wakeAt.set(AWAKE);

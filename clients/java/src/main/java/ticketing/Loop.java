@@ -261,7 +261,10 @@ final class Loop {
             return false;
         }
         long latest = now + (isWaking ? Wakeups.DELAY_MS : MAX_WAIT_MS);
-        own.select(now, afterwards.isEmpty() ? Math.min(latest, next) : now);
+        // An exiting JVM waits 300 ms for any thread in native code, such as a selector's. A program usually
+        // exits after a close, so a loop that then only waits for its next renewal parks instead.
+        boolean parks = isClosed && !own.awaitsResponse();
+        own.select(now, afterwards.isEmpty() ? Math.min(latest, next) : now, parks);
         advanceConnections(own);
         do {
             soundAlarms();

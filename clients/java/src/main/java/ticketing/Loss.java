@@ -8,6 +8,6 @@ public enum Loss {
     NOT_HELD,
     /** The ticket reached its {@linkplain LockOptions#maxHold maximum hold}. */
     MAX_HOLD,
-    /** The client was closed. */
+    /** The client was closed. The lock still renews until the ticket is released. */
     CLOSED
 }

@@ -1,8 +1,8 @@
 package ticketing;
 
 /**
- * Reports signalled work that outlives its lock, and interrupts it again, because any library that it calls
- * can swallow an interruption.
+ * Reports signalled work that outlives its ticket, and interrupts it again, because any library that it
+ * calls can swallow an interruption.
  */
 final class Overrun {
     private static final long ROLLBACK_TIMEOUT_MS = 10_000;
@@ -22,7 +22,9 @@ final class Overrun {
         this.session = session;
         this.scope = scope;
         this.ticket = ticket;
-        warnAt = session.loop.now() + Math.max(ticket.graceMs(), INTERVAL_MS);
+        // A long grace must not delay the warning beyond the interruptions that it announces.
+        long delay = Math.min(Math.max(ticket.graceMs(), INTERVAL_MS), ROLLBACK_TIMEOUT_MS);
+        warnAt = session.loop.now() + delay;
     }
 
     void start() {
@@ -46,15 +48,25 @@ final class Overrun {
             return;
         }
         interruptAt = Math.min(interruptAt, now + ROLLBACK_TIMEOUT_MS);
-        if (now >= warnAt && !ticket.isRenewing()) {
+        if (now >= warnAt) {
             warnAt = Call.NEVER;
-            session.transport.log("lock " + ticket.key() + " is lost, but its interrupted work is still "
-                    + "running; from 10 s after the loss, it is interrupted every second");
+            session.transport.logOrPrint(warning());
         }
         if (now >= interruptAt && !isInterrupting) {
             isInterrupting = true;
             session.loop.offload(Helpers.Kind.INTERRUPT, this::interrupt);
         }
+    }
+
+    /** A closed client may still hold the lock, and its ticket logs a loss. */
+    private String warning() {
+        if (ticket.loss().orElseThrow() == Loss.CLOSED) {
+            return "the client has closed, but the interrupted work on "
+                    + TicketingException.quoted(ticket.key())
+                    + " is still running; in 10 s, the client starts to interrupt it every second";
+        }
+        return "lock " + ticket.key() + " is lost, but its interrupted work is still running; from 10 s "
+                + "after the loss, it is interrupted every second";
     }
 
     private void interrupt() {

@@ -46,8 +46,6 @@ final class Scope implements AutoCloseable {
     private final AtomicBoolean mayInterrupt = new AtomicBoolean(true);
     /** The scoped call whose work made this one. */
     private Scope outer;
-    /** The write of {@link #worker} publishes it. */
-    private Ticket held;
     /** Null unless the work is running. */
     private volatile Thread worker;
     private volatile boolean isSignalled;
@@ -74,9 +72,7 @@ final class Scope implements AutoCloseable {
         try {
             outer = INNERMOST.get();
             INNERMOST.set(this);
-            held = ticket;
             worker = Thread.currentThread();
-            ticket.startWork();
             ticket.onSignal(() -> session.loop.offload(Helpers.Kind.INTERRUPT, () -> signal(ticket)));
             if (ticket.signal().isEmpty()) {
                 value = work.run(ticket);
@@ -100,15 +96,6 @@ final class Scope implements AutoCloseable {
         }
         if (isInterrupted) {
             Thread.currentThread().interrupt();
-        }
-    }
-
-    /** Reports work that has outlasted the client's close. */
-    void warnIfWorking() {
-        if (worker != null && held.isWorking()) {
-            session.transport.logOrPrint("the work on " + TicketingException.printable(held.key())
-                    + " is still running after the client has closed; its lock, unless lost, renews until "
-                    + "the work returns");
         }
     }
 

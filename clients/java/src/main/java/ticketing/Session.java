@@ -10,9 +10,12 @@ import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.ExecutionException;
 import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.function.Predicate;
+import java.util.stream.Collectors;
 
 /** The state that a client shares with its acquires and tickets. */
 final class Session {
+    private static final int MAX_NAMED_KEYS = 3;
+
     final Host host;
     final Transport transport;
     final Loop loop;
@@ -22,9 +25,12 @@ final class Session {
     final Registry<Cancel> cancels = new Registry<>();
     /** The holds of the {@link DistributedLock} objects. */
     final ThreadLocal<Map<Object, DistributedLock.Hold>> holds = ThreadLocal.withInitial(HashMap::new);
-    private final Registry<Runnable> closeActions = new Registry<>();
+    /** The tickets whose holds are renewing. */
+    private final Registry<Ticket> tickets = new Registry<>();
+    /** The calls that callers are waiting for. */
+    private final Registry<Call> awaited = new Registry<>();
     private final Registry<CompletableFuture<?>> pending = new Registry<>();
-    private final AtomicBoolean hasReportedWork = new AtomicBoolean();
+    private final AtomicBoolean hasReportedKeys = new AtomicBoolean();
     private volatile boolean isClosed;
 
     /** The result of a release, cancel or report. It has a reply if it succeeded, or else a failure. */
@@ -46,11 +52,11 @@ final class Session {
         }
     }
 
-    /** Runs an idempotent action when the client closes, or now if it has. The result removes the action. */
-    Runnable onClose(Runnable action) {
-        Runnable remove = closeActions.add(action);
+    /** Makes a ticket end when the client closes, or now if it has. The result removes the ticket. */
+    Runnable add(Ticket ticket) {
+        Runnable remove = tickets.add(ticket);
         if (isClosed) {
-            action.run();
+            ticket.endAtClose();
         }
         return remove;
     }
@@ -73,7 +79,10 @@ final class Session {
 
     /** Waits for a call, which ends when the client closes. It has ended when this returns or throws. */
     Reply await(Call call, boolean isInterruptible) throws InterruptedException {
-        Runnable removeOnClose = onClose(call::abort);
+        Runnable remove = awaited.add(call);
+        if (isClosed) {
+            call.abort();
+        }
         try {
             return await(call.result, isInterruptible);
         } catch (InterruptedException e) {
@@ -81,7 +90,7 @@ final class Session {
             loop.wakeups.await(call.result, false);
             throw e;
         } finally {
-            removeOnClose.run();
+            remove.run();
         }
     }
 
@@ -131,16 +140,31 @@ final class Session {
     void close() {
         long deadline = loop.now() + Call.SETTLE_TIMEOUT_MS;
         isClosed = true;
-        closeActions.entries().forEach(Runnable::run);
+        // The tickets end first, so that a job whose call is aborted finds the reason in its ticket.
+        tickets.entries().forEach(Ticket::endAtClose);
+        awaited.entries().forEach(Call::abort);
         scopes.forEach(scope -> scope.awaitEnd(deadline));
         // The first round waits for the acquires, and the second for the cancels that they started.
         for (int round = 0; round < 2; round++) {
             join(CompletableFuture.allOf(pending.entries().toArray(CompletableFuture<?>[]::new)));
         }
-        // No work starts after a close, so a later one has nothing new to report.
-        if (!hasReportedWork.getAndSet(true)) {
-            scopes.forEach(Scope::warnIfWorking);
+        // No ticket starts from here on, so a later close has nothing new to report.
+        if (!hasReportedKeys.getAndSet(true)) {
+            warnOfHeldKeys();
         }
         transport.close();
+    }
+
+    private void warnOfHeldKeys() {
+        List<String> keys = tickets.entries().stream().filter(Ticket::isRenewing)
+                .flatMap(ticket -> ticket.keys().stream()).distinct().toList();
+        if (keys.isEmpty()) {
+            return;
+        }
+        String named = keys.stream().limit(MAX_NAMED_KEYS).map(TicketingException::quoted)
+                .collect(Collectors.joining(", "));
+        String rest = keys.size() > MAX_NAMED_KEYS ? " and " + (keys.size() - MAX_NAMED_KEYS) + " more" : "";
+        transport.logOrPrint("the client has closed, but still holds " + named + rest
+                + "; each lock renews until it is released, so release even a lost ticket");
     }
 }

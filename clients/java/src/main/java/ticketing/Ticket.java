@@ -1,13 +1,17 @@
 package ticketing;
 
 import java.time.Duration;
+import java.util.List;
 import java.util.Optional;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.atomic.AtomicReference;
 import java.util.function.Predicate;
 import java.util.function.UnaryOperator;
 
-/** A held lock. It renews its lease until it is released or lost, and is thread-safe. */
+/**
+ * A held lock, which renews its lease and is thread-safe. Release even a lost ticket: after
+ * {@link Client#close} it shows {@link Loss#CLOSED}, but its lock renews until the release.
+ */
 public final class Ticket implements AutoCloseable {
     /** The result of a release. */
     public enum Release {
@@ -30,7 +34,7 @@ public final class Ticket implements AutoCloseable {
     /** The thread whose exit ends the ticket, or null. */
     volatile Thread owner;
     private final Session session;
-    private final String key;
+    private final List<String> keys;
     private final String id;
     private final long token;
     private final int slot;
@@ -47,16 +51,16 @@ public final class Ticket implements AutoCloseable {
     private volatile long validUntilAtClose = Call.NEVER;
     private volatile Runnable onSignal = () -> { };
     private volatile boolean isSignalSent;
-    private volatile Runnable removeOnClose = () -> { };
+    private volatile Runnable leaveSession = () -> { };
     private volatile Call advancing;
     /** After the start, only the loop uses it, like the fields below. */
     private long renewAt;
     private Loop.Timer timer;
     private Call renewing;
 
-    Ticket(Session session, String key, String id, LockOptions options, Reply grant) {
+    Ticket(Session session, List<String> keys, String id, LockOptions options, Reply grant) {
         this.session = session;
-        this.key = key;
+        this.keys = keys;
         this.id = id;
         this.options = options;
         token = grant.token.longValue();
@@ -84,7 +88,10 @@ public final class Ticket implements AutoCloseable {
             if (left > 0) {
                 return seen.hasEnded() ? Duration.ZERO : Duration.ofMillis(left);
             }
-            replace(seen, seen.ended(holdUntil <= seen.validUntil() ? Loss.MAX_HOLD : Loss.EXPIRED));
+            Loss reason = holdUntil <= seen.validUntil() ? Loss.MAX_HOLD : Loss.EXPIRED;
+            if (replace(seen, seen.ended(reason))) {
+                warnIfClosed(seen, reason);
+            }
         }
         return Duration.ZERO;
     }
@@ -111,7 +118,7 @@ public final class Ticket implements AutoCloseable {
      */
     public Release release() {
         remaining();
-        if (end(null)) {
+        if (!end(null).hasEnded()) {
             lost.end(state.get().signal(), session.loop::callback);
         }
         var settled = new CompletableFuture<Session.Settled>();
@@ -149,16 +156,12 @@ public final class Ticket implements AutoCloseable {
         onSignal = task;
     }
 
-    /** Makes the hold outlast a close, until {@link #endWork}. */
-    void startWork() {
-        update(HoldState::withWork);
+    /** Ends the ticket, but not its hold. */
+    void endAtClose() {
+        update(HoldState::closed);
     }
 
-    boolean isWorking() {
-        return state.get().isWorking();
-    }
-
-    /** Returns whether the hold is still renewed, as it is after a close while the work is running. */
+    /** Returns whether the hold is still renewed, as it is after a close. */
     boolean isRenewing() {
         return current().isRenewing();
     }
@@ -194,8 +197,13 @@ public final class Ticket implements AutoCloseable {
         return seen.loss() != null;
     }
 
+    List<String> keys() {
+        return keys;
+    }
+
+    /** Returns the key that identifies the hold to the server. */
     String key() {
-        return key;
+        return keys.get(0);
     }
 
     long graceMs() {
@@ -291,9 +299,9 @@ public final class Ticket implements AutoCloseable {
         session.transport.liveTickets.incrementAndGet();
         timer = session.loop.unscheduled(now, this::tick);
         session.loop.execute(timer, wakeAt -> due < wakeAt);
-        removeOnClose = session.onClose(() -> update(HoldState::closed));
-        if (state.get().hasEnded()) {
-            removeOnClose.run();
+        leaveSession = session.add(this);
+        if (!state.get().isRenewing()) {
+            leaveSession.run();
         }
     }
 
@@ -303,7 +311,7 @@ public final class Ticket implements AutoCloseable {
     }
 
     private Fields fields() {
-        var fields = new Fields().add("key", key);
+        var fields = new Fields().add("key", key());
         return token >= 0 ? fields.add("token", token) : fields.add("token", Long.toUnsignedString(token));
     }
 
@@ -339,9 +347,17 @@ public final class Ticket implements AutoCloseable {
         return state.get();
     }
 
-    /** Ends the hold with a loss, or with null for a release. Returns false if the ticket had ended. */
-    private boolean end(Loss reason) {
-        return !update(seen -> seen.ended(reason)).hasEnded();
+    /** Ends the hold with a loss, or with null for a release. Returns the previous state. */
+    private HoldState end(Loss reason) {
+        return update(seen -> seen.ended(reason));
+    }
+
+    /** Logs a loss that follows a close. The ticket keeps showing the close, so nothing else reveals it. */
+    private void warnIfClosed(HoldState before, Loss reason) {
+        if (before.phase() == HoldState.Phase.CLOSED) {
+            session.transport.logOrPrint("the closed client has lost its lock on "
+                    + TicketingException.quoted(key()) + ": " + TicketingException.Lost.describe(reason));
+        }
     }
 
     /** Applies a change, and returns the previous state. */
@@ -377,10 +393,8 @@ public final class Ticket implements AutoCloseable {
             lost.end(seen.signal(), session.loop::callback);
             isSignalSent = true;
         }
-        if (seen.hasEnded()) {
-            removeOnClose.run();
-        }
         if (!seen.isRenewing()) {
+            leaveSession.run();
             // Without a loss, a release or a report follows and wakes the loop.
             session.loop.resume(this::stop, wakeAt -> seen.loss() != null);
         }
@@ -399,8 +413,8 @@ public final class Ticket implements AutoCloseable {
 
     /** Does what is due, and sets the timer. After an error, the loop calls it again. */
     private void tick() {
-        if (owner != null && !owner.isAlive() && end(Loss.EXPIRED)) {
-            session.transport.log("thread \"" + owner.getName() + "\" exited without unlocking " + key);
+        if (owner != null && !owner.isAlive() && end(Loss.EXPIRED).isRenewing()) {
+            session.transport.log("thread \"" + owner.getName() + "\" exited without unlocking " + key());
         }
         if (renewing != null && renewing.result.isDone()) {
             renewed(renewing.result.join());
@@ -433,7 +447,8 @@ public final class Ticket implements AutoCloseable {
             return;
         }
         if (reply.code != null) {
-            end(Loss.NOT_HELD);
+            HoldState before = end(Loss.NOT_HELD);
+            warnIfClosed(before, Loss.NOT_HELD);
             return;
         }
         // The clock is read first, because a test may advance it as soon as the new validity is visible.

@@ -1,5 +1,6 @@
 package ticketing;
 
+import com.google.gson.JsonPrimitive;
 import java.time.Duration;
 import java.util.Optional;
 import java.util.OptionalLong;
@@ -17,6 +18,11 @@ public abstract class TicketingException extends RuntimeException {
     /** Replaces the characters with which a key or label could control a terminal. */
     static String printable(String text) {
         return text.replaceAll("[\\p{Cc}\\p{Cf}]", "?");
+    }
+
+    /** Returns a key as a printable string literal. */
+    static String quoted(String key) {
+        return printable(new JsonPrimitive(key).toString());
     }
 
     /**
@@ -165,9 +171,12 @@ public abstract class TicketingException extends RuntimeException {
         private final Loss reason;
 
         Lost(Loss reason) {
-            super("lock lost: " + reason
-                    + (reason == Loss.EXPIRED ? " (no renewal was confirmed in time)" : ""));
+            super("lock lost: " + describe(reason));
             this.reason = reason;
+        }
+
+        static String describe(Loss reason) {
+            return reason + (reason == Loss.EXPIRED ? " (no renewal was confirmed in time)" : "");
         }
 
         /** Returns why the lock was lost. */

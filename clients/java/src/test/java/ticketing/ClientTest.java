@@ -278,6 +278,9 @@ class ClientTest extends Fixture {
         client.close();
         assertEquals(Optional.of(Loss.CLOSED), ticket.loss());
         assertThrows(TicketingException.Closed.class, () -> client.acquire("k", DEFAULTS));
+        var release = call(ticket::release);
+        confirmRelease();
+        release.get();
     }
 
     @Test
@@ -293,9 +296,10 @@ class ClientTest extends Fixture {
     }
 
     @Test
-    void releaseStillWorksAfterTheClientHasClosed() throws Exception {
+    void releaseStillWorksAfterTheThreadsOfAClosedClientHaveEnded() throws Exception {
         Ticket ticket = hold(DEFAULTS);
         client.close();
+        clock.addAndGet(30_000);
         awaitThreads();
         var release = call(ticket::release);
         confirmRelease();
@@ -340,5 +344,8 @@ class ClientTest extends Fixture {
         for (var future : futures) {
             assertEquals(Loss.CLOSED, future.get());
         }
+        var release = call(ticket::release);
+        confirmRelease();
+        release.get();
     }
 }

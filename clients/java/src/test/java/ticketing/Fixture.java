@@ -98,8 +98,9 @@ abstract class Fixture {
     }
 
     void awaitThreads() throws InterruptedException {
-        for (Thread thread : threads) {
-            thread.join();
+        // The loop can start further threads until it has exited.
+        for (int index = 0; index < threads.size(); index++) {
+            threads.get(index).join();
         }
     }
 

@@ -8,7 +8,9 @@ import java.io.IOException;
 import java.net.InetSocketAddress;
 import java.nio.charset.StandardCharsets;
 import java.util.Arrays;
+import java.util.List;
 import java.util.concurrent.BlockingQueue;
+import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.concurrent.LinkedBlockingQueue;
 
 /** A scripted server. Its nodes are the path prefixes a and b. */
@@ -62,6 +64,16 @@ final class MockServer implements AutoCloseable {
             respond(200, String.format(format, token, field("request_id"), validFor));
         }
 
+        /** Responds as a server does for a free key with a lease of 30 s, and a job that is due. */
+        void accept() throws IOException {
+            switch (operation) {
+                case "release" -> respond(200, "{'released': true}");
+                case "advance" -> respond(200,
+                        "{'number': " + field("number") + ", 'token': 7, 'label': '', 'due': 0}");
+                default -> grant("7", 30);
+            }
+        }
+
         void refuse(int status, String code) throws IOException {
             respond(status, "{'code': '" + code + "', 'definite': true}");
         }
@@ -69,6 +81,7 @@ final class MockServer implements AutoCloseable {
 
     private final HttpServer server;
     private final BlockingQueue<Exchange> requests = new LinkedBlockingQueue<>();
+    private Thread acceptor;
 
     MockServer() throws IOException {
         this(HttpServer.create(new InetSocketAddress("127.0.0.1", 0), 0));
@@ -121,8 +134,31 @@ final class MockServer implements AutoCloseable {
         return exchange;
     }
 
+    /** Accepts every request until the server closes. The result collects their operations. */
+    List<String> acceptEverything() {
+        var operations = new CopyOnWriteArrayList<String>();
+        acceptor = Transport.daemon(() -> {
+            while (true) {
+                try {
+                    Exchange exchange = next();
+                    operations.add(exchange.operation());
+                    exchange.accept();
+                } catch (IOException e) {
+                    // The client has abandoned the request.
+                } catch (InterruptedException e) {
+                    return;
+                }
+            }
+        });
+        acceptor.start();
+        return operations;
+    }
+
     @Override
     public void close() {
+        if (acceptor != null) {
+            acceptor.interrupt();
+        }
         server.stop(0);
     }
 }

@@ -108,13 +108,16 @@ class OutageTest extends WarningFixture {
 
     @Test
     void renewalThatKeepsGettingBusyIsLogged() throws Exception {
-        hold(DEFAULTS);
+        Ticket ticket = hold(DEFAULTS);
         setClock(10_000);
         server.expect("renew").refuse(429, "busy");
         var second = afterPause("renew");
         setClock(Math.max(clock.get(), 11_990));
         second.refuse(429, "busy");
         afterPause("renew");
+        var release = call(ticket::release);
+        confirmRelease();
+        release.get();
         assertLinesMatch(List.of("retrying renew: .*busy.*"), allWarnings());
     }
 

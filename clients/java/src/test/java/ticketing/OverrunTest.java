@@ -24,7 +24,7 @@ class OverrunTest extends Fixture {
     @BeforeEach
     void captureWarnings() {
         logger.setFilter(entry -> {
-            if (entry.getMessage().contains("lock stubborn is lost")) {
+            if (entry.getMessage().matches(".*stubborn.* is still running.*every second")) {
                 warnings.add(clock.get());
             }
             return false;
@@ -69,6 +69,11 @@ class OverrunTest extends Fixture {
     @Test
     void workThatOutlivesItsLockIsReportedOnceAndInterruptedUntilItEnds() throws Exception {
         expectEscalation(startWork(DEFAULTS.maxHold(ofSeconds(1))), 1000, 4000);
+    }
+
+    @Test
+    void longGraceDoesNotDelayTheWarningBeyondTheInterruptions() throws Exception {
+        expectEscalation(startWork(DEFAULTS.maxHold(ofSeconds(1)).grace(ofSeconds(15))), 1000, 11_000);
     }
 
     @Test

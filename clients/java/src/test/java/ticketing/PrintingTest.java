@@ -23,6 +23,9 @@ class PrintingTest extends Fixture {
             for (String text : List.of("hunter2", acquire.field("request_id"), second.field("request_id"))) {
                 assertFalse(printed.contains(text), printed);
             }
+            var release = call(ticket::release);
+            confirmRelease();
+            release.get();
         }
     }
 }

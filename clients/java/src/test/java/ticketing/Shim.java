@@ -53,11 +53,15 @@ final class Shim {
             Transport.daemon(new FutureTask<>(() -> {
                 while (true) {
                     var request = server.next();
-                    request.respondIfOpen(200, "{'token': 7, 'waited': 0, 'valid_for': 250, 'request_id': '"
-                            + request.field("request_id") + "'}");
+                    if (request.operation().equals("release")) {
+                        request.respondIfOpen(200, "{'released': true}");
+                    } else {
+                        request.respondIfOpen(200, "{'token': 7, 'waited': 0, 'valid_for': 250, "
+                                + "'request_id': '" + request.field("request_id") + "'}");
+                    }
                 }
             })).start();
-            first.acquire("k", new LockOptions().waitFor(LockOptions.MAX_WAIT));
+            first.acquire("k", new LockOptions().waitFor(LockOptions.MAX_WAIT)).release();
         }
     }
 

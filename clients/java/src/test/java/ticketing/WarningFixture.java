@@ -100,10 +100,7 @@ abstract class WarningFixture extends Fixture {
     /** Closes the client, and returns every warning that it has logged. */
     List<String> allWarnings() throws InterruptedException {
         client.close();
-        // The loop can start further threads until it has exited.
-        for (int index = 0; index < threads.size(); index++) {
-            threads.get(index).join();
-        }
+        awaitThreads();
         return List.copyOf(warnings);
     }
 }
