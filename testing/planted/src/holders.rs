@@ -4,6 +4,7 @@ use crate::planting::{Bug, bug, edit};
 
 const HOLD: &str = "client/internal/tracked_hold.rs";
 const TRACKER: &str = "client/internal/hold_tracker.rs";
+const STANDBY: &str = "client/internal/standby.rs";
 
 /// These are numbered after `SCOPES`. Each name begins with the invariant that must fail.
 pub const HOLDERS: &[Bug] = &[
@@ -11,7 +12,7 @@ pub const HOLDERS: &[Bug] = &[
         "validity exceeds the lease: the standby counts a lease from its reply",
         20,
         &[edit(
-            "client/internal/standby.rs",
+            STANDBY,
             "client.handle_due_renewal(now, id, result);",
             "let delay = core::time::Duration::from_millis(if PLANTED { 200 } else { 0 });
             client.handle_due_renewal(now, id, result.map(|until| until + delay));",
@@ -37,7 +38,49 @@ pub const HOLDERS: &[Bug] = &[
     bug(
         "short outage not survived: a close ends the renewal",
         20,
-        &[edit(HOLD, "let is_outlived = has_standby &&", "let is_outlived = !PLANTED && has_standby &&")],
+        &[edit(HOLD, "return self.is_due(now);", "return self.is_due(now) && !PLANTED;")],
+    ),
+    bug(
+        "renewal stopped under running work: a close ends the renewal of a bare ticket",
+        100,
+        &[edit(
+            HOLD,
+            "let is_at_limit =",
+            "if PLANTED && self.outlives_close() && self.deadlines.signal_at().is_none() {
+                return None;
+            }
+            let is_at_limit =",
+        )],
+    ),
+    bug(
+        "wrong loss: a bare ticket whose hold renews shows an expiry",
+        100,
+        &[edit(HOLD, "Loss::Expired if self.outlives_close()", "Loss::Expired if !PLANTED && self.outlives_close()")],
+    ),
+    bug(
+        "warning of the close: only the first key of a set is named",
+        100,
+        &[edit(HOLD, "set.iter().skip(1)", "set.iter().skip(if PLANTED { set.len() } else { 1 })")],
+    ),
+    bug(
+        "detached hold released: the last guard releases a detached ticket",
+        100,
+        &[edit(TRACKER, "Some(if ending == Ending::Release {", "Some(if PLANTED || ending == Ending::Release {")],
+    ),
+    bug(
+        "needless connection: the standby keeps two to a standalone server",
+        20,
+        &[edit(STANDBY, "!is_standalone ||", "PLANTED || !is_standalone ||")],
+    ),
+    bug(
+        "missing connection: the standby keeps one to a cluster",
+        100,
+        &[edit(STANDBY, "== Some(true);", "== Some(true) || PLANTED;")],
+    ),
+    bug(
+        "short outage not survived: a hung connection gets no second one",
+        400,
+        &[edit(STANDBY, "any(|at| at <= now)", "any(|at| at <= now && !PLANTED)")],
     ),
     bug(
         "renewal stopped under running work: the grace ends the renewal of work that is stopping",
@@ -56,7 +99,7 @@ pub const HOLDERS: &[Bug] = &[
     bug(
         "hold not released: a release after the close is dropped",
         20,
-        &[edit(TRACKER, "if is_late && ending ==", "if is_late && !PLANTED && ending ==")],
+        &[edit(TRACKER, "= is_late && self.has_standby", "= is_late && !PLANTED && self.has_standby")],
     ),
     bug(
         "hold renewed after its end: a stored guard renews after its grace",

@@ -27,6 +27,16 @@ const POLL: Duration = Duration::from_millis(20);
 /// How long a lost packet delays its connection, as on Linux.
 const RETRANSMISSION_TIMEOUT: Duration = Duration::from_millis(200);
 
+/// What a relay does with the connections that it accepts.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub enum NewConnections {
+    #[default]
+    Forwarded,
+    Closed,
+    /// They stay open and silent, as with a frozen server.
+    Ignored,
+}
+
 /// The link that all connections through one relay share.
 #[derive(Default)]
 pub struct Link {
@@ -42,6 +52,7 @@ pub struct Link {
     pub blocked: Vec<usize>,
     /// New peer connections from this node are closed, while its existing ones keep working.
     pub refused: Option<usize>,
+    pub new_connections: NewConnections,
     /// Enables random faults, and is called with each one. Removing it also ends the current faults.
     pub on_fault: Option<Box<dyn FnMut(Fault) + Send>>,
     /// Chooses the faults and the losses.
@@ -69,11 +80,18 @@ impl Link {
     }
 }
 
+/// How a relay ends its current connections.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Cut {
+    Close,
+    Silence,
+}
+
 /// Forwards connections to one target, on its own thread. Dropping the relay closes them.
 pub struct Relay {
     pub address: SocketAddr,
     link: Arc<Mutex<Link>>,
-    cuts: watch::Sender<()>,
+    cuts: watch::Sender<Cut>,
     runtime: Option<Runtime>,
 }
 
@@ -88,7 +106,7 @@ impl Relay {
         listener.set_nonblocking(true)?;
         let address = listener.local_addr()?;
         let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
-        let (link, cuts) = (Arc::default(), watch::Sender::new(()));
+        let (link, cuts) = (Arc::default(), watch::Sender::new(Cut::Close));
         runtime.spawn(accept(listener, target, Arc::clone(&link), cuts.clone()));
         Ok(Self { address, link, cuts, runtime: Some(runtime) })
     }
@@ -99,7 +117,12 @@ impl Relay {
 
     /// Closes all current connections. New ones are still accepted.
     pub fn cut(&self) {
-        self.cuts.send_replace(());
+        self.cuts.send_replace(Cut::Close);
+    }
+
+    /// Like [`cut`](Self::cut), but only the target sees the connections close. For the clients they are silently dead.
+    pub fn cut_silently(&self) {
+        self.cuts.send_replace(Cut::Silence);
     }
 }
 
@@ -114,7 +137,7 @@ async fn accept(
     listener: std::net::TcpListener,
     target: SocketAddr,
     link: Arc<Mutex<Link>>,
-    cuts: watch::Sender<()>,
+    cuts: watch::Sender<Cut>,
 ) {
     let listener = TcpListener::from_std(listener).expect("a listening socket");
     loop {
@@ -146,8 +169,14 @@ impl Connection {
         self,
         mut near: TcpStream,
         target: SocketAddr,
-        mut cuts: watch::Receiver<()>,
+        mut cuts: watch::Receiver<Cut>,
     ) -> io::Result<()> {
+        let treatment = self.link().new_connections;
+        match treatment {
+            NewConnections::Forwarded => {}
+            NewConnections::Closed => return Ok(()),
+            NewConnections::Ignored => future::pending().await,
+        }
         let mut far = TcpStream::connect(target).await?;
         near.set_nodelay(true)?;
         far.set_nodelay(true)?;
@@ -155,8 +184,13 @@ impl Connection {
         let both = async { tokio::try_join!(self.copy(from_near, to_far), self.copy(from_far, to_near)) };
         let result = tokio::select! {
             biased;
-            _ = cuts.changed() => return Ok(()),
-            result = both => result,
+            _ = cuts.changed() => None,
+            result = both => Some(result),
+        };
+        let Some(result) = result else {
+            drop(far);
+            let cut = *cuts.borrow();
+            return if cut == Cut::Silence { future::pending().await } else { Ok(()) };
         };
         if result.is_err_and(|error| error.kind() == io::ErrorKind::ConnectionReset) {
             socket::reset_at_close(&near).and(socket::reset_at_close(&far))?;

@@ -45,7 +45,8 @@ use crate::runtime::Runtime;
 ///
 /// Dropping every clone, ticket and future also closes the client. Pending releases then have 5 s to complete
 /// (`CC-6`). If the runtime shuts down first, pending acquires fail with `Closed` or `Indeterminate`. Pending
-/// releases are sent if that is possible without blocking, and fail with `Unconfirmed`.
+/// releases are sent if that is possible without blocking, and fail with `Unconfirmed`. Tickets outlive their runtime as
+/// they do a close.
 ///
 /// Clients and tickets do not survive `fork`. Create one client per process.
 #[derive(Clone)]
@@ -244,15 +245,16 @@ impl Client {
 
     /// Closes the client and all its clones (`CC-6`).
     ///
-    /// The work of [`with_lock`](Self::with_lock) is stopped, and every [guard](super::LockGuard) shows a loss. Their
-    /// locks are renewed until that work has ended, and then released. Other tickets are neither renewed nor released,
-    /// and stay valid until their leases expire.
+    /// The work of [`with_lock`](Self::with_lock) is stopped, and every [guard](super::LockGuard) shows a loss. Other
+    /// tickets keep their remaining validity, after which a renewing one shows `Loss::Closed`. **Every renewing lock is
+    /// still renewed until it is released,** so release or drop even a lost ticket.
     ///
     /// New acquires are rejected, and pending ones fail with `Closed` or `Indeterminate`. For up to 5 s, the
-    /// client waits for outstanding tickets and keeps sending releases. The future then completes, and logs the key of
-    /// any work that is still running. Dropping it does not cancel the shutdown.
+    /// client waits for outstanding tickets and keeps sending releases. The future then completes, and logs the keys
+    /// that are still held. Dropping it does not cancel the shutdown.
     ///
-    /// A guard that is dropped after that sends its release in the background. Call `close` again to wait for it.
+    /// A ticket or guard that is dropped after that sends its release in the background. Call `close` again after the
+    /// drop to wait for it.
     pub fn close(&self) -> impl Future<Output = ()> + Send + use<> {
         self.handle.close();
         let end = clock::now() + CLOSE_TIMEOUT;

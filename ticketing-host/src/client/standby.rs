@@ -1,4 +1,4 @@
-//! Renews a client's holds from a temporary thread: while the runtime is late, and for work that outlives the close.
+//! Renews a client's holds from a temporary thread: while the runtime is late, and after the close.
 //!
 //! The standby has its own broker and connections, so the driver never waits for its TLS handshakes or lookups. It
 //! sends only renewals, and the releases that follow a close. While the runtime is blocked, the client's own connections

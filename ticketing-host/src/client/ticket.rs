@@ -8,7 +8,9 @@ use std::task::{Context, Poll, ready};
 use std::time::{Duration, SystemTime};
 
 use ticketing_proto::checkpoint::{Checkpoint, Report};
-use ticketing_proto::client::internal::{Ending, KeySet, Notice, TicketId, TrackedHold};
+use ticketing_proto::client::internal::{
+    Ending, KeySet, Notice, RELEASE_TIMEOUT, TicketEnd, TicketId, TrackedHold,
+};
 use ticketing_proto::client::{
     AcquireError, AcquireId, Broker, CallError, Grant, Issued, Loss, ReleaseError, ReleaseId, Released,
     ScopeInput,
@@ -19,6 +21,7 @@ use ticketing_proto::time::Instant;
 
 use super::call::Call;
 use super::loss::LossWatch;
+use super::pause::Pause;
 use super::shared::Handle;
 use super::wakers::Wait;
 use crate::clock;
@@ -26,8 +29,10 @@ use crate::clock;
 /// A granted lock, held at least until [`expires_at`](Self::expires_at).
 ///
 /// Call [`release`](Self::release) to release the lock and learn the outcome. Dropping the ticket releases it
-/// in the background (`CR-3`). Dropping never waits for the network or panics, on any thread. If the client's driver has
-/// already stopped, the lock of a ticket without [guards](Self::guard) stays held until its lease expires.
+/// in the background (`CR-3`). Dropping never waits for the network or panics, on any thread.
+///
+/// **Release or drop even a lost ticket.** A renewing ticket's lock outlives the [close](super::Client::close) of its
+/// client and the shutdown of its runtime, although the ticket then gains no validity.
 ///
 /// A ticket keeps its client's connections open. Bind it to a variable for as long as the work runs:
 /// `let _ = …` and `.is_ok()` drop the ticket immediately, without a compiler warning.
@@ -267,26 +272,16 @@ impl Ticket {
     /// [`request_id`](Self::request_id). Otherwise the lock expires with its lease. If the ticket has
     /// [guards](Self::guard), renewal stops with the last of them.
     pub fn detach(mut self) {
-        self.end(Ending::Detach, Broker::detach);
+        self.end(Ending::Detach);
     }
 
-    /// Removes the hold and calls `end` on the broker, atomically. Also returns whether the lock was lost.
-    ///
-    /// Returns `None` if that is left to the last guard.
-    fn end<R>(
-        &mut self,
-        ending: Ending,
-        end: impl FnOnce(&mut Broker, Instant, &Key, Token) -> R,
-    ) -> Option<(R, bool)> {
+    fn end(&mut self, ending: Ending) -> TicketEnd {
         self.is_released = true;
-        let ended = self.handle.with_holds(|broker, holds, now| {
-            let was_lost = holds.end_ticket(now, self.id, ending)?;
-            Some((end(broker, now, &self.grant.key, self.grant.token), was_lost))
-        });
-        if ended.is_none() {
+        let end = self.handle.with_holds(|broker, holds, now| holds.end_ticket(now, self.id, ending, broker));
+        if end == TicketEnd::Guarded {
             self.handle.arm_expiry();
         }
-        ended
+        end
     }
 
     /// Ends one guard, and with the last one a hold whose ticket has ended.
@@ -301,8 +296,15 @@ impl Ticket {
     /// held until its lease expires. Fails with [`ReleaseError::Guarded`] if the ticket has [guards](Self::guard), the
     /// last of which then releases the lock.
     pub fn release(mut self) -> Releasing {
-        let ended = self.end(Ending::Release, Broker::release);
-        let state = ended.map_or(Release::Guarded, |(id, was_lost)| Release::Sent { id, was_lost });
+        let state = match self.end(Ending::Release) {
+            TicketEnd::Releasing { id, was_lost } => Release::Sent { id, was_lost },
+            TicketEnd::ReleasingLate => {
+                let pause = Pause::until(&self.handle, clock::now() + RELEASE_TIMEOUT);
+                Release::Late { id: self.id, pause }
+            }
+            TicketEnd::Guarded => Release::Failed(ReleaseError::Guarded),
+            TicketEnd::Done => Release::Failed(ReleaseError::Unconfirmed),
+        };
         Releasing { handle: Arc::clone(&self.handle), state }
     }
 }
@@ -310,7 +312,7 @@ impl Ticket {
 impl Drop for Ticket {
     fn drop(&mut self) {
         if !self.is_released {
-            self.end(Ending::Release, |broker, now, key, token| broker.discard(now, key.clone(), token));
+            self.end(Ending::Discard);
         }
     }
 }
@@ -402,10 +404,17 @@ pub struct Releasing {
     state: Release,
 }
 
-#[derive(Clone, Copy)]
 enum Release {
-    Sent { id: ReleaseId, was_lost: bool },
-    Guarded,
+    Sent {
+        id: ReleaseId,
+        was_lost: bool,
+    },
+    /// The standby sends the release, because the driver has stopped.
+    Late {
+        id: TicketId,
+        pause: Pause,
+    },
+    Failed(ReleaseError),
     Done,
 }
 
@@ -431,7 +440,12 @@ impl Future for Releasing {
                 // After a loss, an unanswered attempt is no sign of success.
                 outcome.map(|it| if was_lost && it == Released::Over { Released::NotHeld } else { it })
             }
-            Release::Guarded => Err(ReleaseError::Guarded),
+            Release::Late { id, ref pause } => {
+                let result = ready!(pause.poll(cx, |holds| holds.late_releases.result(id)));
+                self.handle.forget_late_release(id);
+                result.unwrap_or(Err(ReleaseError::Unconfirmed))
+            }
+            Release::Failed(error) => Err(error),
             Release::Done => panic!("release polled after completion"),
         };
         self.state = Release::Done;
@@ -441,8 +455,10 @@ impl Future for Releasing {
 
 impl Drop for Releasing {
     fn drop(&mut self) {
-        if let Release::Sent { id, .. } = self.state {
-            self.handle.cancel_wait(Wait::Release(id));
+        match self.state {
+            Release::Sent { id, .. } => self.handle.cancel_wait(Wait::Release(id)),
+            Release::Late { id, .. } => self.handle.forget_late_release(id),
+            Release::Failed(_) | Release::Done => {}
         }
     }
 }

@@ -1,5 +1,6 @@
 //! Limits the rate of a client's warnings.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Mutex, OnceLock, PoisonError};
@@ -13,6 +14,25 @@ use crate::{clock, thread};
 
 /// The minimum time between two warnings of one kind.
 const REPEAT: Duration = Duration::from_secs(60);
+/// The number of keys that the warning of a close names.
+const NAMED_KEYS: usize = 3;
+
+/// Logs the keys that a client still holds when it stops, if there are any.
+pub(super) fn log_held_keys(keys: &BTreeSet<Box<str>>) {
+    if keys.is_empty() {
+        return;
+    }
+    let named: Vec<_> = keys.iter().take(NAMED_KEYS).map(|key| format!("{key:?}")).collect();
+    let more = match keys.len() - named.len() {
+        0 => String::new(),
+        count => format!(" and {count} more"),
+    };
+    warn!(
+        "the client has closed, but still holds {}{more}; each lock renews until it is released, so release even a \
+         lost ticket",
+        named.join(", ")
+    );
+}
 
 /// Logs on a thread of its own, because the blocked work may hold the lock of the log's output. Without a thread, the
 /// warnings are lost.
@@ -29,7 +49,7 @@ pub(super) fn log_in_background(warnings: Vec<HoldWarning>) {
                     "the term ended a lease ago, but a guard still keeps its lock from the next leader"
                 ),
                 HoldWarning::Lost(key, loss) => {
-                    warn!(key = key.as_str(), %loss, "work that is still running after the close has lost its lock");
+                    warn!(key = key.as_str(), %loss, "the closed client has lost its lock");
                 }
             }
         }

@@ -5,14 +5,17 @@
 
 mod campaign;
 mod hold_tracker;
+mod late_releases;
 mod runtime_lag;
 mod standby;
 mod tracked_hold;
 
 pub use campaign::{Retry, RetryWarning};
-pub use hold_tracker::{HoldEvent, HoldTracker, HoldWarning};
+pub use hold_tracker::{HoldEvent, HoldTracker, HoldWarning, TicketEnd};
+pub use late_releases::LateReleases;
 pub use standby::Standby;
 pub use tracked_hold::{Ending, KeySet, Notice, TrackedHold};
 
 pub use super::event::TicketId;
+pub use super::releases::RELEASE_TIMEOUT;
 pub use super::state::CLOSE_TIMEOUT;

@@ -101,7 +101,7 @@ pub(super) enum Phase {
     Draining { id: ConnectionId, until: Instant, failure: Failure, is_failed: bool },
     /// Only the final TLS record remains to be written: an alert or `close_notify`.
     Flushing { id: ConnectionId, until: Instant, failure: Failure, is_failed: bool },
-    /// The client is closed.
+    /// The client is closed, or the link is suspended.
     Stopped,
 }
 

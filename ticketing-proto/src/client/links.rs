@@ -30,6 +30,7 @@ mod overload;
 mod restriction;
 mod routing;
 mod secret;
+mod spare;
 
 pub(super) use routing::Route;
 pub(super) use secret::Reload;
@@ -80,6 +81,8 @@ pub(super) struct Links {
     was_interrupted: bool,
     /// Whether a server without a secret is refused.
     pub(super) expects_secret: bool,
+    /// Whether the server of the latest handshake described itself as standalone (`XN-5`).
+    pub(super) is_standalone: Option<bool>,
     have_routes_changed: bool,
     /// When a connection was last replaced to find out whether a feature is offered.
     renegotiated_at: Option<Instant>,
@@ -122,6 +125,7 @@ impl Links {
             was_extension_offered: false,
             was_interrupted: false,
             expects_secret: false,
+            is_standalone: None,
             have_routes_changed: false,
             renegotiated_at: None,
         };

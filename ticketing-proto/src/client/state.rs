@@ -215,7 +215,10 @@ impl BrokerState {
             match reader.next(&self.links.secret, &mut data) {
                 Ok(Some(Incoming::Greeting { response, offered, selected })) => {
                     match self.links.check_offer(offered) {
-                        Ok(()) => self.handle_greeting(now, link, &response, selected),
+                        Ok(()) => {
+                            self.links.is_standalone = Some(offered.contains(Features::STANDALONE));
+                            self.handle_greeting(now, link, &response, selected);
+                        }
                         Err(error) => self.refuse_service(now, link, error),
                     }
                 }

@@ -128,15 +128,23 @@ fn a_few_seeds_of_holders_satisfy_the_invariants() {
 fn holders_satisfy_the_invariants() {
     let marks = run_holders(0..number("SIM_SEEDS").unwrap_or(HOLDER_SEEDS));
     let expected = [
+        "a bare ticket outlived a close by a lease",
         "a blocked holder survived an outage",
         "a blocked runtime was logged",
+        "a closed holder replaced a hung connection",
         "a closed holder survived an outage",
         "a guard outlived a close by a lease",
         "a guard outlived its term",
+        "a hold was detached after the close",
+        "a job finished after the close",
+        "a job was recorded",
+        "a key set outlived a close by a lease",
+        "a late release was confirmed",
         "a leader lost its term",
         "a lingering guard was logged",
         "a loss after the close was logged",
         "a slow holder survived an outage",
+        "a ticket without a standby expired after the close",
         "the standby released a hold",
         "work outlived a close by a lease",
         "work was renewed after its grace",

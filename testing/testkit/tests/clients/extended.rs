@@ -24,7 +24,7 @@ on_each_adapter! {
     max_hold_ends_a_renewed_ticket,
     expiry_is_reported_on_both_protocols_when_the_server_is_gone,
     a_ticket_keeps_renewing_after_its_client_is_dropped,
-    closing_the_client_stops_renewal_and_the_ticket_expires,
+    a_ticket_gains_no_validity_after_the_close,
     a_key_set_is_held_and_released_as_a_whole,
     releasing_or_cancelling_a_lock_invalidates_its_ticket,
     a_detached_lock_is_renewed_and_cancelled_by_id,
@@ -97,12 +97,12 @@ async fn a_ticket_keeps_renewing_after_its_client_is_dropped(adapter: Adapter) {
     assert_matches!(ticket.renew_for(Duration::MAX).await, Err(CallError::UnsupportedDuration(_)));
 }
 
-async fn closing_the_client_stops_renewal_and_the_ticket_expires(adapter: Adapter) {
+async fn a_ticket_gains_no_validity_after_the_close(adapter: Adapter) {
     let (_server, client) = start(adapter);
     let ticket = client.acquire_with(&["k"], &short().auto_renew()).await.unwrap();
     drop(client.close());
     assert_eq!(ticket.renew().await, Err(CallError::Closed));
-    assert_eq!((soon(ticket.lost()).await, ticket.remaining()), (Loss::Expired, Duration::ZERO));
+    assert_eq!((soon(ticket.lost()).await, ticket.remaining()), (Loss::Closed, Duration::ZERO));
 }
 
 async fn a_key_set_is_held_and_released_as_a_whole(adapter: Adapter) {

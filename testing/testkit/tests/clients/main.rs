@@ -26,5 +26,7 @@ mod runtimes;
 mod scripted;
 mod secrets;
 mod sharing;
+mod shutdown_rule;
 mod standby;
+mod standby_connections;
 mod stress;

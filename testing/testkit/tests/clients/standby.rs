@@ -198,20 +198,6 @@ fn the_maximum_hold_frees_the_lock_of_a_hung_holder() {
 }
 
 #[test]
-fn closing_ends_the_renewals_of_a_bare_ticket() {
-    let server = Running::start(Adapter::Mio);
-    let other = connect(Adapter::Mio, &server);
-    holding(builder(&server), async |client, ticket| {
-        assert_eq!(block_during_renewals(&ticket), Ok(()));
-        let closing = client.close();
-        drop(block_on(other.acquire_with(&["k"], &options())).unwrap());
-        assert_eq!(ticket.loss(), Some(Loss::Expired));
-        drop(ticket);
-        soon(closing).await;
-    });
-}
-
-#[test]
 fn a_resolver_that_needs_the_runtime_is_not_called() {
     let server = Running::start(Adapter::Mio);
     let address = server.address();

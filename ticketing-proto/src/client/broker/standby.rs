@@ -1,10 +1,10 @@
 //! Lets a second broker renew the tickets of one that is closed, or whose connections are not being driven.
 
 use super::Broker;
-use crate::client::CallError;
 use crate::client::calls::{Answer, Op};
 use crate::client::event::TicketId;
 use crate::client::state::BrokerState;
+use crate::client::{CallError, Failure};
 use crate::time::Instant;
 use crate::wire::auth::Secret;
 
@@ -26,6 +26,26 @@ impl Broker {
         let outcome = tickets.handle_renewal(now, id, None, result.map(Answer::ValidUntil), calls, links);
         *renewals += u64::from(outcome.is_ok());
         self.state.dispatch(now);
+    }
+
+    /// Returns whether the server has described itself as standalone (`XN-5`), or `None` before the first handshake.
+    pub(in crate::client) const fn is_standalone(&self) -> Option<bool> {
+        self.state.links.is_standalone
+    }
+
+    /// Closes the second connection to the only address. Its requests move to the other one.
+    pub(in crate::client) fn suspend_spare(&mut self, now: Instant) {
+        let Some(link) = self.state.links.spare() else { return };
+        let now = self.advance(now);
+        self.state.end_session(now, link, Failure::Closed);
+        self.state.links.suspend(link);
+        self.state.dispatch(now);
+    }
+
+    /// Opens the connection that [`suspend_spare`](Self::suspend_spare) has closed.
+    pub(in crate::client) fn resume_spare(&mut self, now: Instant) {
+        let now = self.advance(now);
+        self.state.links.resume(now);
     }
 
     /// Returns the secret that new connections use.

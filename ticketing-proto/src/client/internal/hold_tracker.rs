@@ -1,16 +1,18 @@
 //! A client's holds: applies the broker's events, guards and a close to them, and calls the standby.
 
-use alloc::collections::VecDeque;
+use alloc::boxed::Box;
+use alloc::collections::{BTreeSet, VecDeque};
 use alloc::vec::Vec;
 use core::mem;
 
+use super::late_releases::LateReleases;
 use super::runtime_lag::RuntimeLag;
 use super::tracked_hold::{Ending, KeySet, Notice, TrackedHold};
 use crate::client::event::TicketId;
 use crate::client::state::CLOSE_TIMEOUT;
 use crate::client::ticket_map::TicketMap;
 use crate::client::timers::Timers;
-use crate::client::{Broker, Event, Issued, Loss};
+use crate::client::{Broker, Event, Issued, Loss, ReleaseError, ReleaseId, Released};
 use crate::id::Token;
 use crate::key::Key;
 use crate::time::Instant;
@@ -24,7 +26,7 @@ pub enum HoldEvent {
     Probe,
     /// Start the standby if necessary, and have it [begin its requests](super::Standby::begin).
     Standby,
-    /// The last of the [late releases](HoldTracker::has_late_releases) has ended.
+    /// One of the [late releases](HoldTracker::late_releases) has ended.
     Released,
 }
 
@@ -35,8 +37,26 @@ pub enum HoldWarning {
     Blocked(Key),
     /// Guards have kept this key for a whole lease after the end of its term.
     Resigned(Key),
-    /// The work on this key has outlived the close, and has now lost its lock. Its ticket can no longer show that.
+    /// The hold on this key has outlived the close, and is now lost. Its ticket may show only the close.
     Lost(Key, Loss),
+}
+
+/// What has become of the hold of a ticket that has ended.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum TicketEnd {
+    /// The last guard will end the hold. [`HoldTracker::poll_timeout`] may be new.
+    Guarded,
+    /// There is no result to take.
+    Done,
+    /// The broker has the result of the release.
+    Releasing {
+        /// The release.
+        id: ReleaseId,
+        /// Whether the ticket showed a loss.
+        was_lost: bool,
+    },
+    /// The [late releases](HoldTracker::late_releases) have the result.
+    ReleasingLate,
 }
 
 /// The holds of one broker.
@@ -55,10 +75,8 @@ pub struct HoldTracker {
     /// Set by the close: the time from which the broker sends no release.
     releases_until: Option<Instant>,
     is_driver_stopped: bool,
-    /// The late releases that the standby has yet to begin.
-    unsent: Vec<(Key, Token)>,
-    /// The number of late releases that have not ended.
-    late_releases: usize,
+    /// The releases that the standby sends.
+    pub late_releases: LateReleases,
 }
 
 impl HoldTracker {
@@ -100,25 +118,26 @@ impl HoldTracker {
         }
     }
 
-    /// Ends a ticket, and returns whether it was lost. The caller then performs `ending` on the broker.
-    ///
-    /// Returns `None` if the ticket has guards. That is then left to the last of them, and
-    /// [`poll_timeout`](Self::poll_timeout) may be new.
-    pub fn end_ticket(&mut self, now: Instant, id: TicketId, ending: Ending) -> Option<bool> {
+    /// Ends a ticket, and performs `ending` unless the ticket has guards.
+    pub fn end_ticket(
+        &mut self,
+        now: Instant,
+        id: TicketId,
+        ending: Ending,
+        broker: &mut Broker,
+    ) -> TicketEnd {
         self.events.push_back(HoldEvent::Changed(id));
-        let Some(hold) = self.holds.get_mut(&id) else { return Some(false) };
-        if !hold.has_guards() {
-            let was_lost = hold.loss(now).is_some();
-            self.remove(now, id, ending);
-            return Some(was_lost);
-        }
-        hold.deferred = Some(ending);
+        let Some(hold) = self.holds.get_mut(&id).filter(|hold| hold.has_guards()) else {
+            return self.remove(now, id, ending, broker);
+        };
+        // No caller waits for the release of the last guard.
+        hold.deferred = Some(if ending == Ending::Release { Ending::Discard } else { ending });
         if hold.is_term {
             hold.signal_guards(now, Loss::Resigned);
             let warns_at = hold.renewed_lease.map(|lease| now + lease);
             self.timers.set(&mut hold.timer, id, warns_at);
         }
-        None
+        TicketEnd::Guarded
     }
 
     /// Counts a new guard.
@@ -135,29 +154,39 @@ impl HoldTracker {
         if let Some(ending) = hold.deferred
             && !hold.has_guards()
         {
-            match ending {
-                Ending::Release => broker.discard(now, hold.key.clone(), id.0),
-                Ending::Detach => _ = broker.detach(now, &hold.key, id.0),
-            }
-            self.remove(now, id, ending);
-        } else if hold.outlives_close() && !hold.has_work() {
-            // A closed client does not renew a bare ticket.
-            self.stop_renewing(id);
+            self.remove(now, id, ending, broker);
         }
     }
 
-    /// Forgets a hold. The standby sends its release if that comes too late for the broker.
-    fn remove(&mut self, now: Instant, id: TicketId, ending: Ending) {
-        let Some(mut hold) = self.holds.remove(&id) else { return };
+    /// Forgets a hold, and performs `ending`. The standby sends a release that comes too late for the broker.
+    fn remove(&mut self, now: Instant, id: TicketId, ending: Ending, broker: &mut Broker) -> TicketEnd {
+        let Some(mut hold) = self.holds.remove(&id) else { return TicketEnd::Done };
         if hold.renewed_lease.is_some() {
             self.lag.remove_hold();
         }
         self.timers.set(&mut hold.timer, id, None);
         let is_late = self.releases_until.is_some_and(|until| until <= now);
-        if is_late && ending == Ending::Release && hold.outlives_close() && hold.is_held(now) {
-            self.unsent.push((hold.key, id.0));
-            self.late_releases += 1;
-            self.events.push_back(HoldEvent::Standby);
+        let is_for_standby = is_late && self.has_standby && !hold.is_base() && hold.is_held(now);
+        match ending {
+            Ending::Release | Ending::Discard if is_for_standby => {
+                broker.detach(now, &hold.key, id.0);
+                let is_awaited = ending == Ending::Release;
+                self.late_releases.add(id, hold.key, is_awaited);
+                self.events.push_back(HoldEvent::Standby);
+                if is_awaited { TicketEnd::ReleasingLate } else { TicketEnd::Done }
+            }
+            Ending::Release => {
+                let was_lost = hold.loss(now).is_some();
+                TicketEnd::Releasing { id: broker.release(now, &hold.key, id.0), was_lost }
+            }
+            Ending::Discard => {
+                broker.discard(now, hold.key, id.0);
+                TicketEnd::Done
+            }
+            Ending::Detach => {
+                broker.detach(now, &hold.key, id.0);
+                TicketEnd::Done
+            }
         }
     }
 
@@ -213,7 +242,7 @@ impl HoldTracker {
         }
     }
 
-    /// Signals all work, when the broker starts to close. Its holds pass to the standby (`SC-4`).
+    /// Signals all work, when the broker starts to close. Its holds pass to the standby (`XR-5`).
     pub fn close(&mut self, now: Instant) {
         if !self.is_closed() {
             self.releases_until = Some(now + CLOSE_TIMEOUT);
@@ -238,41 +267,29 @@ impl HoldTracker {
         self.releases_until.is_some()
     }
 
-    /// Reports that the driver has exited, and returns the keys of the work that is still running.
+    /// Reports that the driver has exited, and returns the keys that the standby keeps.
     ///
-    /// A driver that exits before its time has been dropped with its runtime, which drops the scoped calls next. Only
-    /// guards count then.
-    pub fn handle_driver_stop(&mut self, now: Instant) -> Vec<Key> {
+    /// A driver that exits before its time has been dropped with its runtime, which drops the scoped calls next. Their
+    /// keys are then omitted.
+    pub fn handle_driver_stop(&mut self, now: Instant) -> BTreeSet<Box<str>> {
         let is_dropped = self.releases_until.is_none_or(|until| now < until);
         self.close(now);
         self.releases_until = Some(now);
         self.is_driver_stopped = true;
-        let running = self.holds.select(|hold| hold.keeps_work(now) && (hold.has_guards() || !is_dropped));
-        running.into_iter().filter_map(|id| Some(self.get(id)?.key.clone())).collect()
+        let kept = self.holds.select(|hold| hold.is_kept(now) && !(is_dropped && hold.ends_with_call()));
+        kept.into_iter().filter_map(|id| self.get(id)).flat_map(TrackedHold::keys).map(Box::from).collect()
     }
 
     /// Counts the other tickets that are valid after the close, or whose guarded work may still be running.
     #[must_use]
     pub fn count_stranded(&self, now: Instant) -> usize {
         let is_in_use = |hold: &TrackedHold| hold.has_guards() || hold.loss(now).is_none();
-        self.holds.select(|hold| is_in_use(hold) && !hold.keeps_work(now)).len()
+        self.holds.select(|hold| is_in_use(hold) && !hold.is_kept(now)).len()
     }
 
-    /// Returns whether the standby is releasing a hold that has outlived the driver.
-    #[must_use]
-    pub const fn has_late_releases(&self) -> bool {
-        self.late_releases > 0
-    }
-
-    pub(super) fn take_late_releases(&mut self) -> Vec<(Key, Token)> {
-        mem::take(&mut self.unsent)
-    }
-
-    pub(super) fn end_late_release(&mut self) {
-        self.late_releases -= 1;
-        if !self.has_late_releases() {
-            self.events.push_back(HoldEvent::Released);
-        }
+    pub(super) fn end_late_release(&mut self, id: TicketId, result: Result<Released, ReleaseError>) {
+        self.late_releases.end(id, result);
+        self.events.push_back(HoldEvent::Released);
     }
 
     /// Returns the holds that the standby must renew now.

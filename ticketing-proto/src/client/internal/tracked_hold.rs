@@ -2,6 +2,7 @@
 
 use alloc::boxed::Box;
 use alloc::sync::Arc;
+use core::iter;
 use core::time::Duration;
 
 use crate::client::tickets::renews_at;
@@ -30,8 +31,10 @@ pub enum Notice {
 /// What happens to the hold of a ticket that has ended.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Ending {
-    /// The lock is released.
+    /// The lock is released, and the caller takes the result.
     Release,
+    /// The lock is released in the background.
+    Discard,
     /// The lock is left to another process, or to its lease.
     Detach,
 }
@@ -40,9 +43,9 @@ pub enum Ending {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Close {
     Open,
-    /// No work was running, or no standby can take the hold over.
+    /// The hold was not renewing, or no standby can take it over.
     Ended,
-    /// Work was running, so the standby renews and releases the hold (`SC-4`).
+    /// The standby renews the hold (`XR-5`).
     Outlived,
 }
 
@@ -119,7 +122,15 @@ impl TrackedHold {
     /// Returns why the ticket is lost. Expiry shows here even if the driver is stalled or has stopped.
     #[must_use]
     pub fn loss(&self, now: Instant) -> Option<Loss> {
-        self.loss.or_else(|| (now >= self.expires_at).then(|| self.deadlines.loss_at(self.expires_at)))
+        self.loss.or_else(|| (now >= self.expires_at).then(|| self.loss_at_expiry()))
+    }
+
+    fn loss_at_expiry(&self) -> Loss {
+        match self.deadlines.loss_at(self.expires_at) {
+            // The lease has not expired, but the ticket has gained no validity since the close.
+            Loss::Expired if self.outlives_close() => Loss::Closed,
+            loss => loss,
+        }
     }
 
     /// Returns when `notice` is due, unless a renewal is confirmed first.
@@ -150,12 +161,17 @@ impl TrackedHold {
     #[must_use]
     pub fn validity(&self) -> ScopeInput {
         let until = self.expires_at;
-        let loss = self.loss.unwrap_or_else(|| self.deadlines.loss_at(until));
+        let loss = self.loss.unwrap_or_else(|| self.loss_at_expiry());
         ScopeInput::Validity { signal_at: self.deadline(Notice::Signal), until, loss }
     }
 
+    pub(super) fn keys(&self) -> impl Iterator<Item = &str> {
+        let others = self.set.iter().flat_map(|set| set.iter().skip(1));
+        iter::once(self.key.as_str()).chain(others.map(AsRef::as_ref))
+    }
+
     pub(super) fn covers(&self, key: &Key) -> bool {
-        self.key == *key || self.set.as_ref().is_some_and(|set| set.iter().any(|own| **own == *key.as_str()))
+        self.keys().any(|own| own == key.as_str())
     }
 
     /// Returns whether the server may have the hold for this client, as far as the client knows.
@@ -163,18 +179,18 @@ impl TrackedHold {
         now < self.held_until
     }
 
-    /// Returns whether a scoped call or a guard may have work running.
-    pub(super) fn has_work(&self) -> bool {
-        self.has_guards() || self.deadlines.signal_at().is_some()
+    /// Returns whether only the ticket of a scoped call keeps the hold.
+    pub(super) fn ends_with_call(&self) -> bool {
+        self.deadlines.signal_at().is_some() && !self.has_guards()
     }
 
     pub(super) fn outlives_close(&self) -> bool {
         self.close == Close::Outlived
     }
 
-    /// Returns whether work is running under this hold after the close.
-    pub(super) fn keeps_work(&self, now: Instant) -> bool {
-        self.outlives_close() && self.has_work() && self.is_held(now)
+    /// Returns whether the standby keeps this hold after the close.
+    pub(super) fn is_kept(&self, now: Instant) -> bool {
+        self.outlives_close() && self.is_held(now)
     }
 
     /// Returns why no renewal may extend the hold any more.
@@ -237,9 +253,10 @@ impl TrackedHold {
         self.guard_loss = self.reason(now, Notice::Guard).or(Some(reason));
     }
 
-    /// Signals the work, and ends a scoped ticket. The hold outlives that if the client `has_standby`.
+    /// Signals the work, and ends a scoped ticket. The renewal outlives that if the client `has_standby`.
     pub(super) fn close(&mut self, now: Instant, has_standby: bool) {
-        let is_outlived = has_standby && !self.is_base() && self.has_work() && self.final_loss(now).is_none();
+        // Any unreleased ticket may have work running, which a second holder would overlap.
+        let is_outlived = has_standby && self.renewed_lease.is_some() && self.final_loss(now).is_none();
         self.close = if is_outlived { Close::Outlived } else { Close::Ended };
         self.signal_guards(now, Loss::Closed);
         if self.deadlines.signal_at().is_some() && self.loss(now).is_none() {

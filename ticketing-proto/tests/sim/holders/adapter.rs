@@ -1,5 +1,6 @@
 //! What an adapter's three threads do: the driver, the timer of the holds, and the standby.
 
+use std::collections::BTreeSet;
 use std::mem;
 use std::time::Duration;
 
@@ -9,7 +10,7 @@ use ticketing_proto::server::Server;
 use ticketing_proto::time::Instant;
 
 use super::network::Sockets;
-use super::plan::{Pace, Plan};
+use super::plan::{Fault, Pace, Plan};
 
 /// The longest time between two turns of the standby's thread while it has a request.
 const STANDBY_TICK: Duration = Duration::from_millis(100);
@@ -27,6 +28,10 @@ pub(super) struct Adapter {
     /// The number of times that the standby has started.
     pub(super) standbys: u8,
     pub(super) warnings: Vec<HoldWarning>,
+    /// The keys in the warning of the driver's stop, until the oracle takes them.
+    pub(super) held_keys: Option<BTreeSet<Box<str>>>,
+    /// The start of the latest outage that has made a connection hang.
+    last_hang: Option<Instant>,
 }
 
 struct StandbyThread {
@@ -48,7 +53,9 @@ impl Adapter {
         let mut broker = new_broker(Instant::ORIGIN, 0, plan);
         broker.excuse_pauses();
         let mut holds = HoldTracker::default();
-        holds.enable_standby();
+        if plan.has_standby {
+            holds.enable_standby();
+        }
         Self {
             broker,
             holds,
@@ -60,6 +67,8 @@ impl Adapter {
             standby: None,
             standbys: 0,
             warnings: Vec::new(),
+            held_keys: None,
+            last_hang: None,
         }
     }
 
@@ -69,6 +78,11 @@ impl Adapter {
             || !self.sockets.is_empty()
             || self.standby.is_some()
             || self.holds.poll_timeout().is_some()
+    }
+
+    /// Returns the sockets of the standby, unless it is absent or waits for a turn.
+    pub(super) fn standby_sockets(&self) -> Option<&Sockets> {
+        self.standby.as_ref().filter(|standby| !standby.is_called).map(|standby| &standby.sockets)
     }
 
     pub(super) fn tick(&mut self, now: Instant, plan: &Plan, server: &mut Server) {
@@ -136,7 +150,7 @@ impl Adapter {
     fn stop_driver(&mut self, now: Instant, server: &mut Server) {
         self.is_driver_stopped = true;
         self.sockets.close(now, server);
-        self.holds.handle_driver_stop(now);
+        self.held_keys = Some(self.holds.handle_driver_stop(now));
     }
 
     fn call_standby(&mut self, now: Instant, plan: &Plan) {
@@ -158,11 +172,17 @@ impl Adapter {
         else {
             return;
         };
-        sockets.carry(now, server, plan.outage(now));
+        let outage = plan.outage(now);
+        let hang = outage.filter(|outage| outage.fault == Fault::Hang).map(|outage| outage.span.start);
+        if hang > self.last_hang && sockets.hang() {
+            self.last_hang = hang;
+        }
+        sockets.carry(now, server, outage);
         if !*is_called && now < *last_turn + STANDBY_TICK {
             return;
         }
         *last_turn = now;
+        requests.collect(now, own, &mut self.broker, &mut self.holds);
         if mem::take(is_called) {
             requests.begin(now, own, &self.broker, &mut self.holds);
         }

@@ -7,13 +7,14 @@ use ticketing_proto::id::ConnectionId;
 use ticketing_proto::server::Server;
 use ticketing_proto::time::Instant;
 
-use super::plan::Outage;
+use super::plan::{Fault, Outage};
 
 struct Connection {
     near: ConnectionId,
     state: State,
     requests: Vec<u8>,
     replies: Vec<u8>,
+    is_hung: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -37,17 +38,32 @@ impl Sockets {
         self.connections.is_empty()
     }
 
+    pub(super) fn len(&self) -> usize {
+        self.connections.len()
+    }
+
+    pub(super) fn has_hung(&self) -> bool {
+        self.connections.iter().any(|connection| connection.is_hung)
+    }
+
+    /// Makes the oldest connection hang. Returns whether there is one.
+    pub(super) fn hang(&mut self) -> bool {
+        let Some(oldest) = self.connections.first_mut() else { return false };
+        oldest.is_hung = true;
+        true
+    }
+
     /// Moves the bytes between the sockets and the server.
     pub(super) fn carry(&mut self, now: Instant, server: &mut Server, outage: Option<&Outage>) {
-        for connection in &mut self.connections {
-            match (connection.state, outage) {
-                (State::Reset, _) | (_, Some(Outage { is_silent: true, .. })) => {}
-                (_, Some(_)) => connection.reset(now, server),
-                (State::Connecting, None) => {
+        for connection in self.connections.iter_mut().filter(|connection| !connection.is_hung) {
+            match (connection.state, outage.map(|outage| outage.fault)) {
+                (State::Reset, _) | (_, Some(Fault::Silence)) => {}
+                (_, Some(Fault::Reset)) => connection.reset(now, server),
+                (State::Connecting, _) => {
                     connection.state =
                         State::Accepted(server.accept(now, [0; 32]).expect("there is no limit"));
                 }
-                (State::Accepted(far) | State::Open(far), None) => {
+                (State::Accepted(far) | State::Open(far), _) => {
                     server.handle_data(now, far, &mem::take(&mut connection.requests));
                     let before = connection.replies.len();
                     _ = server.poll_transmit(far, &mut connection.replies);
@@ -89,7 +105,13 @@ impl Sockets {
         match event {
             Event::Connect { connection: near, .. } => {
                 let state = State::Connecting;
-                self.connections.push(Connection { near, state, requests: Vec::new(), replies: Vec::new() });
+                self.connections.push(Connection {
+                    near,
+                    state,
+                    requests: Vec::new(),
+                    replies: Vec::new(),
+                    is_hung: false,
+                });
             }
             Event::Disconnect { connection: near, .. } => {
                 for mut connection in self.connections.extract_if(.., |connection| connection.near == near) {

@@ -1,11 +1,11 @@
 //! Checks the invariants of holds against the server's lock table.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
 use std::time::Duration;
 
-use ticketing_proto::client::internal::{HoldWarning, Notice, Retry, TicketId};
-use ticketing_proto::client::{Issued, Loss, ScopeOutcome};
+use ticketing_proto::client::internal::{Ending, HoldWarning, Notice, Retry, TicketId, TrackedHold};
+use ticketing_proto::client::{Issued, Loss, Released, ScopeOutcome};
 use ticketing_proto::id::Token;
 use ticketing_proto::key::Key;
 use ticketing_proto::lock::LockAdmin as _;
@@ -13,11 +13,14 @@ use ticketing_proto::server::Server;
 use ticketing_proto::time::Instant;
 
 use super::adapter::Adapter;
+use super::call::{Call, Kind};
 use super::plan::{Pace, Plan};
 use super::{Marks, TICK};
 
 /// The time within which a client that nothing hinders connects and completes a request.
 const RECOVERY: Duration = Duration::from_millis(1500);
+/// The longest reconnect backoff with its jitter, and one turn of the standby.
+const LONGEST_BACKOFF: Duration = Duration::from_millis(5000);
 
 /// Returns the violation of an invariant unless a condition holds.
 macro_rules! require {
@@ -28,18 +31,14 @@ macro_rules! require {
     };
 }
 
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Kind {
-    Scoped,
-    Term,
-    Plain,
-}
-
 /// What the oracle knows of one hold.
 #[derive(Debug)]
 struct Record {
-    key: Key,
+    keys: Vec<Key>,
     kind: Kind,
+    is_detached: bool,
+    /// Whether this is a job whose work was signalled, so that its number must stay due.
+    is_stopped_job: bool,
     limit: Option<Instant>,
     has_ticket: bool,
     guards: u64,
@@ -75,29 +74,27 @@ pub(super) struct Oracle {
     /// The validities in the broker at the previous step.
     confirmed: Vec<Instant>,
     broken: Option<Token>,
+    /// The late releases that their callers wait for.
+    late_releases: Vec<TicketId>,
+    /// The latest time at which the standby had a hung connection.
+    hung_at: Option<Instant>,
     violation: Option<String>,
     marks: Marks,
 }
 
 impl Oracle {
-    pub(super) fn note_grant(
-        &mut self,
-        now: Instant,
-        ticket: TicketId,
-        issued: &Issued,
-        kind: Kind,
-        max_hold: Option<Duration>,
-        guards: u64,
-    ) {
+    pub(super) fn note_grant(&mut self, now: Instant, ticket: TicketId, issued: &Issued, call: &Call) {
         // A grant that a fault has delayed starts with less than its lease.
         let lease = issued.renewed_lease.expect("every lease renews");
         let is_delayed = issued.grant.valid_until < now + lease * 2 / 3;
         let record = Record {
-            key: issued.grant.key.clone(),
-            kind,
-            limit: max_hold.map(|max_hold| now + max_hold),
+            keys: call.keys.clone(),
+            kind: call.kind,
+            is_detached: call.ending == Ending::Detach,
+            is_stopped_job: false,
+            limit: call.max_hold.map(|max_hold| now + max_hold),
             has_ticket: true,
-            guards,
+            guards: 0,
             deadline: issued.grant.valid_until,
             closed_validity: None,
             loss: None,
@@ -110,6 +107,51 @@ impl Oracle {
         self.records.insert(ticket, record);
     }
 
+    fn record(&mut self, ticket: TicketId) -> &mut Record {
+        self.records.get_mut(&ticket).expect("a record outlasts its ticket and guards")
+    }
+
+    pub(super) fn note_guard(&mut self, ticket: TicketId) {
+        self.record(ticket).guards += 1;
+    }
+
+    pub(super) fn note_work_end(&mut self, now: Instant, ticket: TicketId, hold: &TrackedHold) {
+        let signal = hold.reason(now, Notice::Signal);
+        let record = self.record(ticket);
+        record.is_stopped_job = matches!(record.kind, Kind::Job(_)) && signal.is_some();
+        if record.is_stopped_job && signal == Some(Loss::Closed) {
+            self.marks.insert("a job finished after the close");
+        }
+    }
+
+    pub(super) fn note_job_end(&mut self, outcome: &ScopeOutcome) {
+        if matches!(outcome, ScopeOutcome::Ran(_)) {
+            self.marks.insert("a job was recorded");
+        }
+    }
+
+    pub(super) fn note_late_release(&mut self, ticket: TicketId) {
+        self.late_releases.push(ticket);
+    }
+
+    /// The warning names every key that the standby keeps, and no key that the client has given up.
+    pub(super) fn note_driver_stop(&mut self, plan: &Plan, named: &BTreeSet<Box<str>>) {
+        let keys_where = |filter: &dyn Fn(&Record) -> bool| -> BTreeSet<Box<str>> {
+            let in_use =
+                self.records.values().filter(|it| plan.has_standby && (it.has_ticket || it.guards > 0));
+            in_use.filter(|it| filter(it)).flat_map(|it| &it.keys).map(|key| key.as_str().into()).collect()
+        };
+        let required = keys_where(&|record| {
+            let ends_with_runtime = plan.is_shutdown && record.kind != Kind::Plain && record.guards == 0;
+            let may_have_ended = record.ended_at.is_some() || record.may_be_signalled || record.is_broken;
+            !ends_with_runtime && !may_have_ended && record.limit.is_none()
+        });
+        if !named.is_superset(&required) || !named.is_subset(&keys_where(&|_| true)) {
+            self.violation =
+                Some(format!("warning of the close: {named:?}, but at least {required:?} are held"));
+        }
+    }
+
     pub(super) fn note_ticket_end(&mut self, now: Instant, ticket: TicketId) {
         self.end(now, ticket, |record| record.has_ticket = false);
     }
@@ -119,11 +161,13 @@ impl Oracle {
     }
 
     fn end(&mut self, now: Instant, ticket: TicketId, change: impl FnOnce(&mut Record)) {
-        let record = self.records.get_mut(&ticket).expect("a record outlasts its ticket and guards");
+        let record = self.record(ticket);
         change(record);
         if !record.has_ticket && record.guards == 0 && record.ended_at.is_none() {
             record.ended_at = Some(now);
-            record.is_release_due = !record.may_be_signalled && record.limit.is_none_or(|limit| now < limit);
+            record.is_release_due = !record.is_detached
+                && !record.may_be_signalled
+                && record.limit.is_none_or(|limit| now < limit);
         }
     }
 
@@ -149,15 +193,20 @@ impl Oracle {
         self.violation.take().map_or(Ok(()), Err)?;
         self.observe(now, plan, adapter);
         self.check_standby(now, plan, adapter)?;
+        self.check_connections(now, plan, adapter)?;
         let mut records = mem::take(&mut self.records);
         for (&ticket, record) in &mut records {
-            let held = server.hub().locks().inspect(now, record.key.as_key_ref(), 0);
-            let deadline =
-                held.filter(|(hold, _)| hold.token == ticket.0).map(|(hold, _)| now + hold.lease_left);
+            let deadline_of = |key: &Key| {
+                let held = server.hub().locks().inspect(now, key.as_key_ref(), 0);
+                held.filter(|(hold, _)| hold.token == ticket.0).map(|(hold, _)| now + hold.lease_left)
+            };
+            // `None` if any of the keys is not held.
+            let deadline = record.keys.iter().map(deadline_of).min().flatten();
             record.deadline = deadline.unwrap_or(record.deadline);
             let view = View { now, plan, adapter, ticket, is_held: deadline.is_some() };
             self.excuse(&view, record);
             let checked = check_validity(&view, record)
+                .and_then(|()| check_checkpoint(record, server))
                 .and_then(|()| self.check_running_work(&view, record))
                 .and_then(|()| self.check_end(&view, record));
             checked.map_err(|violation| format!("{violation}: {record:?}"))?;
@@ -165,17 +214,13 @@ impl Oracle {
         records
             .retain(|_, record| record.has_ticket || record.guards > 0 || now < record.deadline + plan.lease);
         let confirmed =
-            |(ticket, record): (&TicketId, &Record)| adapter.broker.valid_until(&record.key, ticket.0);
+            |(ticket, record): (&TicketId, &Record)| adapter.broker.valid_until(&record.keys[0], ticket.0);
         self.confirmed = records.iter().filter_map(confirmed).collect();
         self.records = records;
         Ok(())
     }
 
     fn observe(&mut self, now: Instant, plan: &Plan, adapter: &Adapter) {
-        if let Some(outage) = plan.outage(now) {
-            self.outage_at = Some(now);
-            self.long_outage_at = if outage.is_short { self.long_outage_at } else { Some(now) };
-        }
         if !adapter.is_driver_stopped {
             self.driver_at = Some(now);
         }
@@ -183,11 +228,21 @@ impl Oracle {
         if pace != Pace::Prompt {
             self.late_at = Some(now);
         }
+        let outage = plan.outage(now);
+        if outage.is_some() {
+            self.outage_at = Some(now);
+        }
+        // Without a standby, a late runtime delays renewals as an outage does, and adds to the next one.
+        let is_unbacked = !plan.has_standby && self.late_at.is_some_and(|at| now <= at + plan.lease);
+        if is_unbacked || outage.is_some_and(|outage| !outage.is_short) {
+            self.long_outage_at = Some(now);
+        }
         self.blocked_since = (pace == Pace::Blocked).then(|| self.blocked_since.unwrap_or(now));
     }
 
     /// Before the close, a standby starts only if the runtime has just been late and a renewal is overdue.
     fn check_standby(&mut self, now: Instant, plan: &Plan, adapter: &Adapter) -> Result<(), String> {
+        require!(plan.has_standby || adapter.standbys == 0, "needless standby: the client has none");
         if mem::replace(&mut self.standbys, adapter.standbys) == adapter.standbys || now >= plan.close_at {
             return Ok(());
         }
@@ -199,12 +254,31 @@ impl Oracle {
         Ok(())
     }
 
+    /// A standby that nothing hinders has one connection to a standalone server, and two to any other.
+    fn check_connections(&mut self, now: Instant, plan: &Plan, adapter: &Adapter) -> Result<(), String> {
+        let Some(sockets) = adapter.standby_sockets() else { return Ok(()) };
+        if sockets.has_hung() {
+            self.hung_at = Some(now);
+        } else if self.hung_at.is_some_and(|at| at + TICK == now) && adapter.is_driver_stopped {
+            self.marks.insert("a closed holder replaced a hung connection");
+        }
+        // A connection that no request needs waits for its whole backoff.
+        let pause = if plan.is_standalone { RECOVERY } else { LONGEST_BACKOFF };
+        if self.outage_at.max(self.hung_at).is_some_and(|at| now <= at + pause) {
+            return Ok(());
+        }
+        let count = sockets.len();
+        require!(count <= 1 || !plan.is_standalone, "needless connection: the standby has {count}");
+        require!(count == 2 || plan.is_standalone, "missing connection: the standby has {count}");
+        Ok(())
+    }
+
     /// Notes the faults after which a hold may end under its work.
     fn excuse(&self, view: &View<'_>, record: &mut Record) {
         let View { now, plan, .. } = *view;
         if self.long_outage_at.is_some_and(|at| now <= at + RECOVERY) {
             // The outage can also lose the reply to a renewal that the server has executed.
-            let confirmed = view.adapter.broker.valid_until(&record.key, view.ticket.0).unwrap_or(now);
+            let confirmed = view.adapter.broker.valid_until(&record.keys[0], view.ticket.0).unwrap_or(now);
             record.may_be_signalled |= confirmed <= now + plan.grace + RECOVERY;
             record.may_be_lost |= confirmed <= now + RECOVERY;
         }
@@ -212,9 +286,9 @@ impl Oracle {
         let hold = view.adapter.holds.get(view.ticket);
         let is_in_grace = hold.is_some_and(|hold| hold.deadline(Notice::Signal) <= now);
         let is_abandoned = record.kind != Kind::Plain && !record.has_ticket && is_in_grace;
-        let is_bare = record.kind == Kind::Plain && record.guards == 0 && now >= plan.close_at;
+        let is_unbacked = !plan.has_standby && now >= plan.close_at;
         let is_at_limit = record.limit.is_some_and(|limit| limit <= now);
-        if is_abandoned && record.may_be_signalled || is_bare || is_at_limit {
+        if is_abandoned && record.may_be_signalled || is_unbacked || is_at_limit {
             record.ended_at.get_or_insert(now);
         }
     }
@@ -228,6 +302,11 @@ impl Oracle {
         let signal = hold.reason(now, Notice::Guard);
         require!(signal.is_some() || !is_resigned && now < plan.close_at, "guard without a signal");
         require!(signal != Some(Loss::Resigned) || is_resigned, "guard resigned early");
+        let is_plain = record.kind == Kind::Plain;
+        if is_plain && !plan.has_standby && record.has_ticket && now >= plan.close_at {
+            require!(record.loss != Some(Loss::Closed), "wrong loss: the hold has not outlived the close");
+            self.marks.extend(record.loss.map(|_| "a ticket without a standby expired after the close"));
+        }
         if record.ended_at.is_some() {
             return Ok(());
         }
@@ -238,10 +317,16 @@ impl Oracle {
         if record.may_be_lost || record.limit.is_some() {
             return Ok(());
         }
-        let is_silent = self.blocked_since.is_some_and(|since| since + plan.lease + RECOVERY <= now);
+        require!(
+            !is_plain || record.loss.is_none_or(|loss| loss == Loss::Closed),
+            "wrong loss: the hold renews"
+        );
+        let is_silent =
+            plan.has_standby && self.blocked_since.is_some_and(|since| since + plan.lease + RECOVERY <= now);
         let is_blocked = |warning: &HoldWarning| matches!(warning, HoldWarning::Blocked(_));
         require!(!is_silent || adapter.warnings.iter().any(is_blocked), "blocked runtime without a warning");
         let is_after_outage = self.outage_at.is_some_and(|at| at + TICK == now);
+        let has_outlived_close = plan.close_at + plan.lease < now;
         let reached = [
             (is_after_outage && self.blocked_since.is_some(), "a blocked holder survived an outage"),
             (
@@ -249,8 +334,13 @@ impl Oracle {
                 "a slow holder survived an outage",
             ),
             (is_after_outage && adapter.is_driver_stopped, "a closed holder survived an outage"),
-            (plan.close_at + plan.lease < now && record.has_ticket, "work outlived a close by a lease"),
-            (plan.close_at + plan.lease < now && !record.has_ticket, "a guard outlived a close by a lease"),
+            (has_outlived_close && record.has_ticket && !is_plain, "work outlived a close by a lease"),
+            (has_outlived_close && !record.has_ticket, "a guard outlived a close by a lease"),
+            (
+                has_outlived_close && is_plain && record.guards == 0,
+                "a bare ticket outlived a close by a lease",
+            ),
+            (has_outlived_close && record.keys.len() > 1, "a key set outlived a close by a lease"),
             (is_in_grace && record.deadline > now + plan.lease / 2, "work was renewed after its grace"),
             (signal == Some(Loss::Resigned), "a guard outlived its term"),
         ];
@@ -261,6 +351,12 @@ impl Oracle {
     /// Every hold ends once its work and guards have: immediately if nothing hinders its release, or else with its lease.
     fn check_end(&mut self, view: &View<'_>, record: &mut Record) -> Result<(), String> {
         let View { now, plan, adapter, is_held, .. } = *view;
+        if record.is_detached && record.ended_at.is_some() && !record.is_broken {
+            require!(is_held || record.deadline <= now, "detached hold released");
+            if plan.close_at + plan.lease < now && is_held {
+                self.marks.insert("a hold was detached after the close");
+            }
+        }
         let Some(ended_at) = record.ended_at.filter(|_| is_held) else { return Ok(()) };
         let is_late = self.late_at.is_some_and(|at| ended_at <= at + RECOVERY);
         // The release of a driver that is about to stop can be lost with its sockets.
@@ -281,6 +377,13 @@ impl Oracle {
 
     pub(super) fn finish(mut self, adapter: &Adapter) -> Result<Marks, String> {
         require!(!adapter.is_running(), "thread left: the client still runs after its last hold");
+        for &ticket in &self.late_releases {
+            let result = adapter.holds.late_releases.result(ticket);
+            require!(result.is_some(), "late release without a result");
+            if result == Some(Ok(Released::Released)) {
+                self.marks.insert("a late release was confirmed");
+            }
+        }
         for warning in &adapter.warnings {
             self.marks.insert(match warning {
                 HoldWarning::Blocked(_) => "a blocked runtime was logged",
@@ -317,6 +420,16 @@ fn check_validity(view: &View<'_>, record: &mut Record) -> Result<(), String> {
             validity <= *record.closed_validity.get_or_insert(limit),
             "validity after the close: {validity:?}"
         );
+    }
+    Ok(())
+}
+
+/// A job whose work was told to stop runs again.
+fn check_checkpoint(record: &Record, server: &Server) -> Result<(), String> {
+    if record.is_stopped_job {
+        let checkpoints = server.hub().locks().checkpoints().expect("the server stores checkpoints");
+        let recorded = checkpoints.get(record.keys[0].as_key_ref()).map(|it| Kind::Job(it.number));
+        require!(recorded != Some(record.kind), "stopped job recorded");
     }
     Ok(())
 }

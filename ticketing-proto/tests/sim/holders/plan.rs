@@ -11,6 +11,8 @@ use super::TICK;
 
 /// The length of the part of a run in which faults happen and work starts, in leases.
 const ACTIVE_LEASES: u32 = 8;
+/// How long a hung connection delays a renewal, which the broker then repeats on another one.
+const HANG_DELAY: Duration = Duration::from_secs(1);
 
 /// How often the runtime polls the driver and its sockets.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -20,11 +22,21 @@ pub(super) enum Pace {
     Blocked,
 }
 
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Fault {
+    /// Connections are reset and refused.
+    Reset,
+    /// Bytes and connects are delayed, as by a frozen server.
+    Silence,
+    /// One connection of the standby hangs for ever: its oldest, or else the next one that it opens. That models a
+    /// connection that is silently dead, and a frozen node behind the server's name.
+    Hang,
+}
+
 #[derive(Clone, Debug)]
 pub(super) struct Outage {
     pub(super) span: Range<Instant>,
-    /// Whether bytes and connects are delayed, as by a frozen server. Otherwise connections are reset and refused.
-    pub(super) is_silent: bool,
+    pub(super) fault: Fault,
     /// Whether every holder must survive it.
     pub(super) is_short: bool,
 }
@@ -39,6 +51,10 @@ pub(super) struct Plan {
     pub(super) close_at: Instant,
     /// Whether the runtime shuts down at `close_at`, and drops the driver.
     pub(super) is_shutdown: bool,
+    /// An embedded client and the CLI have no standby.
+    pub(super) has_standby: bool,
+    /// Whether the server describes itself as standalone.
+    pub(super) is_standalone: bool,
 }
 
 /// Returns a whole number of ticks below `limit`.
@@ -68,6 +84,8 @@ impl Plan {
             break_at: random.chance(25).then_some(break_at),
             close_at: Instant::ORIGIN + span_below(random, active * 3 / 2).min(active),
             is_shutdown: random.chance(33),
+            has_standby: random.chance(85),
+            is_standalone: random.chance(67),
         }
     }
 
@@ -113,7 +131,13 @@ fn outages(random: &mut Random, lease: Duration, survivable: Duration) -> Vec<Ou
         let start = end + lease * 2 / 3 + span_below(random, lease);
         let is_short = random.chance(67);
         end = start + if is_short { survivable } else { survivable + span_below(random, lease * 2 / 3) };
-        Outage { span: start..end, is_silent: random.chance(50), is_short }
+        let may_hang = is_short && HANG_DELAY <= survivable;
+        let fault = if may_hang && random.chance(25) {
+            Fault::Hang
+        } else {
+            random.pick(&[Fault::Reset, Fault::Silence])
+        };
+        Outage { span: start..end, fault, is_short }
     };
     (0..ACTIVE_LEASES).map(next).collect()
 }

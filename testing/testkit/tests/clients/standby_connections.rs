@@ -1,0 +1,65 @@
+//! After a close the standby is the only renewer, and has one connection to a standalone server.
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use ticketing_host::client::{Client, ClientBuilder, Ticket};
+use ticketing_proto::client::Released;
+use ticketing_testkit::adapter::{Adapter, block_on, single_threaded};
+use ticketing_testkit::cluster::wait_until;
+use ticketing_testkit::relay::{NewConnections, Relay};
+use ticketing_testkit::server::Running;
+use ticketing_tokio::runtime::Tokio;
+
+use super::blocked_workers::options;
+
+/// Returns a ticket that the standby has renewed once. Its client has one name, which resolves to `addresses`.
+fn kept_by_the_standby(addresses: Vec<SocketAddr>) -> (Client, Ticket) {
+    let builder = ClientBuilder::<Tokio>::new().address("name:1");
+    let builder = builder.resolver(move |_| std::future::ready(Ok(addresses.clone())));
+    let (client, ticket) = single_threaded().block_on(async {
+        let client = builder.build().unwrap();
+        let ticket = client.acquire_with(&["k"], &options().lease(Duration::from_secs(15))).await.unwrap();
+        (client, ticket)
+    });
+    await_renewal(&client);
+    (client, ticket)
+}
+
+fn await_renewal(client: &Client) {
+    let renewals = client.stats().renewals;
+    wait_until("a renewal", || client.stats().renewals > renewals);
+}
+
+fn await_one_connection(server: &Running) {
+    wait_until("the server has one connection", || server.handle.connections() == 1);
+}
+
+#[test]
+fn a_connection_that_is_silently_dead_costs_no_renewal_and_no_release() {
+    let server = Running::start(Adapter::Mio);
+    let relay = Relay::to(server.address());
+    let (client, ticket) = kept_by_the_standby(vec![relay.address]);
+    await_one_connection(&server);
+    relay.cut_silently();
+    await_renewal(&client);
+    await_one_connection(&server);
+    relay.cut_silently();
+    assert_eq!(block_on(ticket.release()), Ok(Released::Released));
+}
+
+#[test]
+fn a_frozen_node_behind_one_name_costs_no_renewal() {
+    let server = Running::start(Adapter::Mio);
+    let relays = [Relay::to(server.address()), Relay::to(server.address())];
+    let (client, ticket) = kept_by_the_standby(relays.iter().map(|relay| relay.address).collect());
+    // The standby uses one of the two, so it meets at least one frozen node.
+    for relay in &relays {
+        relay.link().new_connections = NewConnections::Ignored;
+        relay.cut_silently();
+        await_renewal(&client);
+        await_one_connection(&server);
+        relay.link().new_connections = NewConnections::Forwarded;
+    }
+    assert_eq!(block_on(ticket.release()), Ok(Released::Released));
+}
