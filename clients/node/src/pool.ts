@@ -3,7 +3,8 @@ import { Dialer } from "./dialer.js";
 import type { Node } from "./node.js";
 import type { Response } from "./response.js";
 import { now } from "./time.js";
-import { polled } from "./timer.js";
+import { defer } from "./timer.js";
+import { TURNS_PER_POLL } from "./undocumented.js";
 
 /** After this time, an idle connection may have been closed without the event loop having read that. */
 const UNREAD_AFTER_MS = 100;
@@ -77,11 +78,13 @@ export class Pool implements Owner {
     if (index >= 0) this.#idle.splice(index, 1);
   }
 
-  /** The first turn of the event loop may read only what precedes a connection's end. */
+  /** The first poll may read only what precedes a connection's end. */
   async #readIdle(): Promise<void> {
     const start = now();
-    await polled();
-    await polled();
+    for (let turn = 0; turn < 2 * TURNS_PER_POLL; turn++) {
+      await new Promise<void>(defer);
+      if (now() - start >= UNREAD_AFTER_MS) break;
+    }
     this.#readAt = now();
     const wasBlockedAgain = this.#readAt - start >= UNREAD_AFTER_MS;
     if (wasBlockedAgain) this.closeIdle();

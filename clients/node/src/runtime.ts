@@ -1,5 +1,6 @@
 export const IS_BUN = process.versions.bun !== undefined;
-export const IS_NODE = !IS_BUN && process.versions.deno === undefined;
+export const IS_DENO = process.versions.deno !== undefined;
+export const IS_NODE = !IS_BUN && !IS_DENO;
 
 type Permission =
   | { name: "env"; variable: string }

@@ -1,6 +1,5 @@
 import { performance } from "node:perf_hooks";
 import { type Link, List } from "./list.js";
-import { IS_NODE } from "./runtime.js";
 import { areTimersFake } from "./undocumented.js";
 
 /** Timers that are due within this time of each other, as those of a batch are, share a runtime timer. */
@@ -53,14 +52,6 @@ export function defer(callback: () => void): void {
   replaceFakeTimers();
   if (deferred.length === 0) platform.setImmediate.call(undefined, runDeferred);
   deferred.push(callback);
-}
-
-/** Resolves once the event loop has read its sockets. Deno does not read them between two immediates. */
-export function polled(): Promise<void> {
-  return new Promise((resolve) => {
-    if (IS_NODE) defer(resolve);
-    else platform.setTimeout.call(undefined, resolve, 1);
-  });
 }
 
 export function clearSpareSlots(): void {

@@ -1,8 +1,15 @@
-// Everything that relies on behaviour which Node, Bun or Deno does not document. Each function says what happens if
+// Everything that relies on behaviour which Node, Bun or Deno does not document. Each item says what happens if
 // that behaviour changes. None of them can cause an early release.
 
 import { PassThrough, type Stream, Writable } from "node:stream";
 import type { Worker } from "node:worker_threads";
+import { IS_DENO } from "./runtime.js";
+
+/**
+ * The event loop polls its sockets at least once in this many turns. While Deno has other work, its tokio runtime
+ * does so only every 61 turns. If it needs more, a release on a closed connection can hide that the lock was broken.
+ */
+export const TURNS_PER_POLL = IS_DENO ? 64 : 1;
 
 /**
  * `pipe` listens for `unpipe` on its destination until it has finished. If it stops doing so, every open writable

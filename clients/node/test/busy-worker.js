@@ -23,6 +23,13 @@ function blockUntilEndOfInput() {
   readFileSync(0);
 }
 
+/** Slows some turns of the event loop, so that it always has work and never waits for I/O, as on a busy host. */
+function crawl(turns) {
+  const end = performance.now() + 3;
+  blockWhile(() => performance.now() < end);
+  if (turns > 1) setImmediate(crawl, turns - 1);
+}
+
 /** Returns the flags of standard output and standard error. */
 const streamFlags = () =>
   [1, 2].map((number) => /^flags:.*/m.exec(readFileSync(`/proc/self/fdinfo/${number}`, "utf8"))[0]).join();
@@ -69,8 +76,14 @@ const scenarios = {
   untilEndOfInput: () => connect().withLock("k", options, blockUntilEndOfInput),
   withoutBlocking: () => connect().withLock("k", () => text(process.stdin)),
   async beforeOtherWork() {
-    // The other work starts after the release was called, and before it is sent.
-    await connect().withLock("k", () => void setImmediate(blockUntilEndOfInput));
+    // The other work starts while the release checks the connection.
+    await connect().withLock("k", () => void setImmediate(() => setImmediate(blockUntilEndOfInput)));
+  },
+  async onSlowLoop() {
+    await connect().withLock("k", () => {
+      blockUntilEndOfInput();
+      crawl(10);
+    });
   },
   async twice() {
     await connect().withLock("k", () => {});

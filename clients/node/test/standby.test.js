@@ -94,7 +94,7 @@ describe("while the event loop is blocked", { concurrency: 2, timeout: 300_000 }
     assert.deepEqual(await output, ["not_held"]);
   });
 
-  for (const scenario of ["untilEndOfInput", "beforeOtherWork"]) {
+  for (const scenario of ["untilEndOfInput", "beforeOtherWork", "onSlowLoop"]) {
     for (const how of ["end", "resetAndDestroy"]) {
       test(`a closed idle connection does not hide a break: ${scenario}, ${how}`, async (t) => {
         const { urls, expect } = await start(t);
