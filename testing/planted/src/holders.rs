@@ -68,6 +68,11 @@ pub const HOLDERS: &[Bug] = &[
         &[edit(TRACKER, "Some(if ending == Ending::Release {", "Some(if PLANTED || ending == Ending::Release {")],
     ),
     bug(
+        "close waits too long: the renewals of a bare ticket prolong it",
+        1500,
+        &[edit(TRACKER, "if hold.outlives_close() && !hold.is_scoped()", "if !PLANTED && hold.outlives_close() && !hold.is_scoped()")],
+    ),
+    bug(
         "needless connection: the standby keeps two to a standalone server",
         20,
         &[edit(STANDBY, "!is_standalone ||", "PLANTED || !is_standalone ||")],
@@ -99,7 +104,7 @@ pub const HOLDERS: &[Bug] = &[
     bug(
         "hold not released: a release after the close is dropped",
         20,
-        &[edit(TRACKER, "= is_late && self.has_standby", "= is_late && !PLANTED && self.has_standby")],
+        &[edit(TRACKER, "is_late && self.has_standby", "is_late && !PLANTED && self.has_standby")],
     ),
     bug(
         "hold renewed after its end: a stored guard renews after its grace",

@@ -45,8 +45,8 @@ use crate::runtime::Runtime;
 ///
 /// Dropping every clone, ticket and future also closes the client. Pending releases then have 5 s to complete
 /// (`CC-6`). If the runtime shuts down first, pending acquires fail with `Closed` or `Indeterminate`. Pending
-/// releases are sent if that is possible without blocking, and fail with `Unconfirmed`. Tickets outlive their runtime as
-/// they do a close.
+/// releases are sent if that is possible without blocking, and fail with `Unconfirmed`. The lock of a renewing
+/// ticket is still renewed until it is released.
 ///
 /// Clients and tickets do not survive `fork`. Create one client per process.
 #[derive(Clone)]
@@ -253,8 +253,8 @@ impl Client {
     /// client waits for outstanding tickets and keeps sending releases. The future then completes, and logs the keys
     /// that are still held. Dropping it does not cancel the shutdown.
     ///
-    /// A ticket or guard that is dropped after that sends its release in the background. Call `close` again after the
-    /// drop to wait for it.
+    /// A ticket or guard that is dropped after that sends its release in the background, except on the base protocol.
+    /// Call `close` again after the drop to wait for it.
     pub fn close(&self) -> impl Future<Output = ()> + Send + use<> {
         self.handle.close();
         let end = clock::now() + CLOSE_TIMEOUT;

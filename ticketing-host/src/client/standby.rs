@@ -176,8 +176,8 @@ impl Session {
         // No handshake runs under the client's mutex, because only the driver starts one.
         let mut is_busy = handle.call(|own, _| {
             client.with_holds(|broker, holds, now| {
-                let has_ended = requests.collect(now, own, broker, holds);
-                has_ended | (is_called && requests.begin(now, own, broker, holds))
+                let is_busy = requests.collect(now, own, broker, holds);
+                is_busy | (is_called && requests.begin(now, own, broker, holds))
             })
         });
         let cx = &mut Context::from_waker(Waker::noop());

@@ -32,7 +32,8 @@ use crate::clock;
 /// in the background (`CR-3`). Dropping never waits for the network or panics, on any thread.
 ///
 /// **Release or drop even a lost ticket.** A renewing ticket's lock outlives the [close](super::Client::close) of its
-/// client and the shutdown of its runtime, although the ticket then gains no validity.
+/// client and the shutdown of its runtime, although the ticket then gains no validity. On the base protocol, a lock
+/// whose client has stopped is left to expire.
 ///
 /// A ticket keeps its client's connections open. Bind it to a variable for as long as the work runs:
 /// `let _ = …` and `.is_ok()` drop the ticket immediately, without a compiler warning.
@@ -296,16 +297,8 @@ impl Ticket {
     /// held until its lease expires. Fails with [`ReleaseError::Guarded`] if the ticket has [guards](Self::guard), the
     /// last of which then releases the lock.
     pub fn release(mut self) -> Releasing {
-        let state = match self.end(Ending::Release) {
-            TicketEnd::Releasing { id, was_lost } => Release::Sent { id, was_lost },
-            TicketEnd::ReleasingLate => {
-                let pause = Pause::until(&self.handle, clock::now() + RELEASE_TIMEOUT);
-                Release::Late { id: self.id, pause }
-            }
-            TicketEnd::Guarded => Release::Failed(ReleaseError::Guarded),
-            TicketEnd::Done => Release::Failed(ReleaseError::Unconfirmed),
-        };
-        Releasing { handle: Arc::clone(&self.handle), state }
+        let end = self.end(Ending::Release);
+        Releasing::new(&self.handle, end)
     }
 }
 
@@ -420,11 +413,21 @@ enum Release {
 
 impl Releasing {
     pub(super) fn begin(handle: &Arc<Handle>, key: &Key, token: Token) -> Self {
-        let id = handle.with_holds(|broker, holds, now| {
-            holds.handle_release(now, key, token);
-            broker.release(now, key, token)
-        });
-        Self { handle: Arc::clone(handle), state: Release::Sent { id, was_lost: false } }
+        let end = handle.with_holds(|broker, holds, now| holds.release(now, key, token, broker));
+        Self::new(handle, end)
+    }
+
+    fn new(handle: &Arc<Handle>, end: TicketEnd) -> Self {
+        let state = match end {
+            TicketEnd::Releasing { id, was_lost } => Release::Sent { id, was_lost },
+            TicketEnd::ReleasingLate(id) => {
+                let pause = Pause::until(handle, clock::now() + RELEASE_TIMEOUT);
+                Release::Late { id, pause }
+            }
+            TicketEnd::Guarded => Release::Failed(ReleaseError::Guarded),
+            TicketEnd::Done => Release::Failed(ReleaseError::Unconfirmed),
+        };
+        Self { handle: Arc::clone(handle), state }
     }
 }
 

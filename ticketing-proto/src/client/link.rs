@@ -68,6 +68,8 @@ pub(super) struct Link {
     pub(super) retired_at: Option<Instant>,
     /// When to reconnect if extended requests are waiting. `None` if an early retry would not help.
     pub(super) urgent_retry_at: Option<Instant>,
+    /// Whether the link stays closed after this session, until it is resumed.
+    pub(super) is_suspended: bool,
 }
 
 /// The node's role, as its extended replies have shown since the last leader change.
@@ -156,6 +158,7 @@ impl Link {
             role: Role::Unknown,
             retired_at: None,
             urgent_retry_at: None,
+            is_suspended: false,
         }
     }
 

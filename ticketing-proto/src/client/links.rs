@@ -418,7 +418,8 @@ impl Links {
         let has_release = pending.sent.iter().any(|item| matches!(item, Item::Release(_)));
         let wants_reset = !pending.sent.is_empty() && !has_release;
         self.events.push_back(Event::Disconnect { connection, failure, was_useful, wants_reset });
-        let next = if self.is_stopping { Phase::Stopped } else { Phase::Waiting { until: now + pause } };
+        let is_last = self.is_stopping || self.links[link].is_suspended;
+        let next = if is_last { Phase::Stopped } else { Phase::Waiting { until: now + pause } };
         self.set_phase(link, next);
         if failure == Failure::PingTimeout {
             self.doubt_connections(now);

@@ -448,8 +448,8 @@ impl BrokerState {
         if matches!(self.lifecycle, Lifecycle::Closing { .. })
             && self.releases.is_empty()
             && self.acquires.hold_nothing()
-            && self.tickets.is_empty()
             && self.calls.are_settled()
+            && self.tickets.are_settled(now)
         {
             self.stop(now, true);
         }

@@ -28,6 +28,11 @@ impl<T> TicketMap<T> {
         self.table.len()
     }
 
+    /// Returns the tickets in no particular order.
+    pub(super) fn values(&self) -> impl Iterator<Item = &T> {
+        self.table.iter().map(|(_, ticket)| ticket)
+    }
+
     /// Returns the newest ticket that has this token and matches.
     pub(super) fn newest(&self, token: Token, filter: impl Fn(&T) -> bool) -> Option<(TicketId, &T)> {
         let mut newest: Option<(TicketId, &T)> = None;

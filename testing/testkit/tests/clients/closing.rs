@@ -13,7 +13,7 @@ use ticketing_testkit::cluster::wait_until;
 use ticketing_testkit::on_each_adapter;
 use ticketing_testkit::peer::{TEST_TIMEOUT, soon};
 use ticketing_testkit::relay::{NewConnections, Relay};
-use ticketing_testkit::scoped::connect;
+use ticketing_testkit::scoped::{self, connect};
 use ticketing_testkit::server::{Running, config};
 use ticketing_tokio::runtime::Tokio;
 use tokio::sync::oneshot;
@@ -103,6 +103,24 @@ fn a_late_release_returns_its_result() {
     relay.link().new_connections = NewConnections::Closed;
     relay.cut();
     assert_eq!(block_on(cut_off.release()), Err(ReleaseError::Unconfirmed));
+}
+
+#[test]
+fn a_late_release_by_token_is_sent() {
+    let server = Running::start(Adapter::Mio);
+    let (client, [ticket]) = orphans(server.address(), [&["k"]]);
+    assert_eq!(block_on(client.release("k", ticket.token()).unwrap()), Ok(Released::Released));
+    assert_eq!(ticket.loss(), Some(Loss::NotHeld));
+}
+
+#[test]
+fn the_late_release_of_a_fixed_lease_is_sent() {
+    let server = Running::start(Adapter::Mio);
+    let ticket = single_threaded().block_on(async {
+        let client = client::<Tokio>(server.address());
+        client.acquire_with(&["k"], &scoped::options()).await.unwrap()
+    });
+    assert_eq!(block_on(ticket.release()), Ok(Released::Released));
 }
 
 #[test]

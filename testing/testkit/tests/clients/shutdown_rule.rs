@@ -33,10 +33,10 @@ type Way = fn(&Client, &str, &LockOptions, Work<'_>);
 const TICKETS: [(&str, Way); 6] = [
     ("released", |client, key, options, work| release_after(client, &[key], options, work)),
     ("key-set", |client, key, options, work| {
-        release_after(client, &[&format!("a/{key}"), key], options, work)
+        release_after(client, &[&format!("a/{key}"), key], options, work);
     }),
     ("semaphore", |client, key, options, work| {
-        release_after(client, &[key], &options.clone().limit(2), work)
+        release_after(client, &[key], &options.clone().limit(2), work);
     }),
     ("shared", |client, key, options, work| release_after(client, &[key], &options.clone().shared(), work)),
     ("dropped", |client, key, options, work| _ = run(&acquire(client, &[key], options), work)),

@@ -28,6 +28,17 @@ impl Broker {
         self.state.dispatch(now);
     }
 
+    /// Makes the close wait for the release of a ticket only `until` this time, however often the ticket is renewed.
+    pub(in crate::client) fn limit_close_wait(&mut self, now: Instant, id: TicketId, until: Instant) {
+        let now = self.advance(now);
+        self.state.tickets.limit_wait(now, id, until);
+    }
+
+    /// Returns whether the broker has finished closing, so that it sends nothing more.
+    pub(in crate::client) fn has_stopped(&self) -> bool {
+        self.state.has_stopped()
+    }
+
     /// Returns whether the server has described itself as standalone (`XN-5`), or `None` before the first handshake.
     pub(in crate::client) const fn is_standalone(&self) -> Option<bool> {
         self.state.links.is_standalone
@@ -37,15 +48,16 @@ impl Broker {
     pub(in crate::client) fn suspend_spare(&mut self, now: Instant) {
         let Some(link) = self.state.links.spare() else { return };
         let now = self.advance(now);
-        self.state.end_session(now, link, Failure::Closed);
         self.state.links.suspend(link);
+        // This failure does not count against the address, whose place in the rotation the client's driver shares.
+        self.state.end_session(now, link, Failure::Replaced);
         self.state.dispatch(now);
     }
 
-    /// Opens the connection that [`suspend_spare`](Self::suspend_spare) has closed.
-    pub(in crate::client) fn resume_spare(&mut self, now: Instant) {
+    /// Opens the connection that [`suspend_spare`](Self::suspend_spare) has closed. Returns whether there was one.
+    pub(in crate::client) fn resume_spare(&mut self, now: Instant) -> bool {
         let now = self.advance(now);
-        self.state.links.resume(now);
+        self.state.links.resume(now)
     }
 
     /// Returns the secret that new connections use.

@@ -55,8 +55,8 @@ pub enum TicketEnd {
         /// Whether the ticket showed a loss.
         was_lost: bool,
     },
-    /// The [late releases](HoldTracker::late_releases) have the result.
-    ReleasingLate,
+    /// The [late releases](HoldTracker::late_releases) have the result for this ticket.
+    ReleasingLate(TicketId),
 }
 
 /// The holds of one broker.
@@ -165,15 +165,9 @@ impl HoldTracker {
             self.lag.remove_hold();
         }
         self.timers.set(&mut hold.timer, id, None);
-        let is_late = self.releases_until.is_some_and(|until| until <= now);
-        let is_for_standby = is_late && self.has_standby && !hold.is_base() && hold.is_held(now);
         match ending {
-            Ending::Release | Ending::Discard if is_for_standby => {
-                broker.detach(now, &hold.key, id.0);
-                let is_awaited = ending == Ending::Release;
-                self.late_releases.add(id, hold.key, is_awaited);
-                self.events.push_back(HoldEvent::Standby);
-                if is_awaited { TicketEnd::ReleasingLate } else { TicketEnd::Done }
+            Ending::Release | Ending::Discard if self.is_late_release(now, &hold, broker) => {
+                self.release_late(now, id, hold.key, ending, broker)
             }
             Ending::Release => {
                 let was_lost = hold.loss(now).is_some();
@@ -188,6 +182,27 @@ impl HoldTracker {
                 TicketEnd::Done
             }
         }
+    }
+
+    /// Returns whether the release of `hold` comes too late for `broker`, and the standby can send it.
+    fn is_late_release(&self, now: Instant, hold: &TrackedHold, broker: &Broker) -> bool {
+        let is_late = self.releases_until.is_some_and(|until| until <= now || broker.has_stopped());
+        is_late && self.has_standby && !hold.is_base() && hold.is_held(now)
+    }
+
+    fn release_late(
+        &mut self,
+        now: Instant,
+        id: TicketId,
+        key: Key,
+        ending: Ending,
+        broker: &mut Broker,
+    ) -> TicketEnd {
+        broker.detach(now, &key, id.0);
+        let is_awaited = ending == Ending::Release;
+        self.late_releases.add(id, key, is_awaited);
+        self.events.push_back(HoldEvent::Standby);
+        if is_awaited { TicketEnd::ReleasingLate(id) } else { TicketEnd::Done }
     }
 
     fn stop_renewing(&mut self, id: TicketId) {
@@ -218,9 +233,15 @@ impl HoldTracker {
     /// since the broker read its clock, and a loss is final.
     fn extend(&mut self, now: Instant, id: TicketId, until: Instant, broker: &mut Broker) {
         let Some(hold) = self.holds.get_mut(&id) else { return };
-        let Some(reason) = hold.final_loss(now) else { return hold.extend(now, until) };
-        broker.detach(now, &hold.key, id.0);
-        self.lose(now, id, reason);
+        if let Some(reason) = hold.final_loss(now) {
+            broker.detach(now, &hold.key, id.0);
+            return self.lose(now, id, reason);
+        }
+        hold.extend(now, until);
+        if hold.outlives_close() && !hold.is_scoped() && !hold.has_guards() {
+            // This ticket may never be released, and its renewals must not make the close wait longer.
+            broker.limit_close_wait(now, id, hold.expires_at());
+        }
     }
 
     /// Ends a ticket's validity and the renewal of its hold.
@@ -235,10 +256,20 @@ impl HoldTracker {
         }
     }
 
-    /// Marks as lost the tickets that a release of `key` and `token` invalidates.
-    pub fn handle_release(&mut self, now: Instant, key: &Key, token: Token) {
-        while let Some((id, _)) = self.holds.newest(token, |hold| hold.is_held(now) && hold.covers(key)) {
+    /// Releases a lock by its `key` and `token`, and marks the tickets that this invalidates as lost.
+    pub fn release(&mut self, now: Instant, key: &Key, token: Token, broker: &mut Broker) -> TicketEnd {
+        let mut late = None;
+        while let Some((id, hold)) = self.holds.newest(token, |hold| hold.is_held(now) && hold.covers(key)) {
+            if self.is_late_release(now, hold, broker) {
+                late.get_or_insert(id);
+            }
+            // The application has caused this loss, so it gets no warning.
+            self.stop_renewing(id);
             self.lose(now, id, Loss::NotHeld);
+        }
+        match late {
+            Some(id) => self.release_late(now, id, key.clone(), Ending::Release, broker),
+            None => TicketEnd::Releasing { id: broker.release(now, key, token), was_lost: false },
         }
     }
 
@@ -276,7 +307,8 @@ impl HoldTracker {
         self.close(now);
         self.releases_until = Some(now);
         self.is_driver_stopped = true;
-        let kept = self.holds.select(|hold| hold.is_kept(now) && !(is_dropped && hold.ends_with_call()));
+        let ends_next = |hold: &TrackedHold| is_dropped && hold.is_scoped() && !hold.has_guards();
+        let kept = self.holds.select(|hold| hold.is_kept(now) && !ends_next(hold));
         kept.into_iter().filter_map(|id| self.get(id)).flat_map(TrackedHold::keys).map(Box::from).collect()
     }
 

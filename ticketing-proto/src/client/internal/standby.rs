@@ -57,7 +57,8 @@ impl Standby {
         self.len() > before
     }
 
-    /// Passes the results in `own` to `client`, whose events the caller then handles. Returns whether a request ended.
+    /// Passes the results in `own` to `client`, whose events the caller then handles. Returns whether a request ended, or a
+    /// connection was opened.
     ///
     /// This also decides how many connections `own` has, so call it before the first events of `own` are handled.
     pub fn collect(
@@ -85,12 +86,13 @@ impl Standby {
             holds.end_late_release(id, result);
             false
         });
+        let has_ended = self.len() < before;
         if self.needs_spare(now, own, client) {
-            own.resume_spare(now);
-        } else {
-            own.suspend_spare(now);
+            let has_opened = own.resume_spare(now);
+            return has_ended || has_opened;
         }
-        self.len() < before
+        own.suspend_spare(now);
+        has_ended
     }
 
     /// Returns whether `own` needs both of its connections to one address.

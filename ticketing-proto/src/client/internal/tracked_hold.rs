@@ -179,9 +179,9 @@ impl TrackedHold {
         now < self.held_until
     }
 
-    /// Returns whether only the ticket of a scoped call keeps the hold.
-    pub(super) fn ends_with_call(&self) -> bool {
-        self.deadlines.signal_at().is_some() && !self.has_guards()
+    /// Returns whether the hold is that of a scoped call.
+    pub(super) fn is_scoped(&self) -> bool {
+        self.deadlines.signal_at().is_some()
     }
 
     pub(super) fn outlives_close(&self) -> bool {
@@ -259,7 +259,7 @@ impl TrackedHold {
         let is_outlived = has_standby && self.renewed_lease.is_some() && self.final_loss(now).is_none();
         self.close = if is_outlived { Close::Outlived } else { Close::Ended };
         self.signal_guards(now, Loss::Closed);
-        if self.deadlines.signal_at().is_some() && self.loss(now).is_none() {
+        if self.is_scoped() && self.loss(now).is_none() {
             self.end_validity(now, Loss::Closed);
         }
     }

@@ -74,6 +74,8 @@ pub(super) struct Oracle {
     /// The validities in the broker at the previous step.
     confirmed: Vec<Instant>,
     broken: Option<Token>,
+    /// When a ticket or a guard last ended.
+    last_end_at: Option<Instant>,
     /// The late releases that their callers wait for.
     late_releases: Vec<TicketId>,
     /// The latest time at which the standby had a hung connection.
@@ -161,6 +163,7 @@ impl Oracle {
     }
 
     fn end(&mut self, now: Instant, ticket: TicketId, change: impl FnOnce(&mut Record)) {
+        self.last_end_at = Some(now);
         let record = self.record(ticket);
         change(record);
         if !record.has_ticket && record.guards == 0 && record.ended_at.is_none() {
@@ -194,6 +197,7 @@ impl Oracle {
         self.observe(now, plan, adapter);
         self.check_standby(now, plan, adapter)?;
         self.check_connections(now, plan, adapter)?;
+        self.check_close(now, plan, adapter)?;
         let mut records = mem::take(&mut self.records);
         for (&ticket, record) in &mut records {
             let deadline_of = |key: &Key| {
@@ -251,6 +255,23 @@ impl Oracle {
         let overdue_below = now + (plan.lease * 2 / 3 - plan.lease / 16);
         let is_overdue = self.confirmed.iter().any(|&confirmed| confirmed <= overdue_below);
         require!(is_overdue, "needless standby: no renewal is overdue");
+        Ok(())
+    }
+
+    /// A close that nothing hinders waits for bare tickets only as long as they are valid.
+    fn check_close(&self, now: Instant, plan: &Plan, adapter: &Adapter) -> Result<(), String> {
+        let busy_at = self.outage_at.max(self.late_at).max(self.last_end_at);
+        if adapter.is_driver_stopped
+            || now < plan.close_at + RECOVERY
+            || busy_at.is_some_and(|at| plan.close_at < at + RECOVERY)
+        {
+            return Ok(());
+        }
+        let is_awaited = |record: &Record| {
+            let is_valid = record.closed_validity.is_none_or(|until| now < until + TICK * 3);
+            record.guards > 0 || record.has_ticket && (record.kind != Kind::Plain || is_valid)
+        };
+        require!(self.records.values().any(is_awaited), "close waits too long");
         Ok(())
     }
 
