@@ -18,12 +18,18 @@ from test_shutdown import HELD
 from ticketing_client import Client, Closed, LockLost, Loss, Released
 from ticketing_client._base import BaseTicket, check_budget
 from ticketing_client._broker import Broker
+from ticketing_client._closing import close_warnings
 from ticketing_client._frames import GRANT
 from ticketing_client._holds import Hold
 from ticketing_client._requests import Acquire
 from ticketing_client._terms import Terms
 
 RUNNING = HELD.format("'k'")
+
+
+def warnings(net: Network) -> list[str]:
+    """Returns the broker's warnings, and those of a close that returns now."""
+    return [*net.broker.warnings, *close_warnings(net.now, net.broker.holds.snapshot())]
 
 
 class ClosingNetwork(Network):
@@ -76,20 +82,19 @@ class SimulatedClose(unittest.TestCase):
             self.assertEqual((net.closed_at, net.outcomes), ([5], [Loss.CLOSED]))
             self.assertEqual((net.held.remaining(net.now), net.held.valid_until), (0, valid_until))
 
-    def test_second_close_returns_immediately_and_repeats_no_warning(self) -> None:
+    def test_second_close_returns_immediately(self) -> None:
         net = ClosingNetwork()
         net.advance(50)
         net.close()
         net.advance(100)
-        self.assertEqual((net.closed_at, len(net.renewed_at), len(net.broker.warnings)), ([5, 50], 10, 1))
-        self.assertRegex(net.broker.warnings[0], RUNNING)
+        self.assertEqual((net.closed_at, len(net.renewed_at), warnings(net)), ([5, 50], 10, [RUNNING]))
 
     def test_work_that_ends_during_the_close_causes_no_warning(self) -> None:
         net = ClosingNetwork()
         net.broker.discard(net.now, net.held)
         net.reply(net.take("R"), "R")
         net.step()
-        self.assertEqual((len(net.closed), list(net.broker.warnings)), (2, []))
+        self.assertEqual((len(net.closed), warnings(net)), (2, []))
 
     def test_release_that_follows_the_end_of_the_work_is_awaited(self) -> None:
         net = ClosingNetwork()
@@ -113,15 +118,15 @@ class SimulatedClose(unittest.TestCase):
         net.advance(6)
         net.broker.discard(net.now, net.held)
         net.take("R")
-        self.assertEqual(list(net.broker.warnings), [])
+        self.assertEqual(warnings(net), [])
 
     def test_fixed_lease_ends_with_the_close_and_only_its_block_is_reported(self) -> None:
         for is_entered in (False, True):
             net = ClosingNetwork(is_scoped=False, auto_renew=False)
             net.held.is_entered = is_entered
             net.advance(5)
-            self.assertEqual((len(net.closed), len(net.broker.warnings)), (2, is_entered))
-            for warning in net.broker.warnings:
+            self.assertEqual((len(net.closed), len(warnings(net))), (2, is_entered))
+            for warning in warnings(net):
                 self.assertRegex(warning, "work under 'k' .* is still running; the lock is not being renewed")
 
     def test_fixed_lease_is_not_named_or_released_beside_a_renewing_lock(self) -> None:
@@ -132,7 +137,7 @@ class SimulatedClose(unittest.TestCase):
         net.broker.close(net.now)
         net.advance(6)
         net.broker.release(net.now, b"fixed", 8, net.outcomes.append)
-        self.assertEqual((net.outcomes[-1], list(net.broker.warnings)), (Released.UNCONFIRMED, [RUNNING]))
+        self.assertEqual((net.outcomes[-1], warnings(net)), (Released.UNCONFIRMED, [RUNNING]))
         net.take("K", after=4)
 
     def test_close_does_not_wait_for_the_tickets_of_its_caller(self) -> None:
@@ -140,7 +145,7 @@ class SimulatedClose(unittest.TestCase):
         net.broker.end_tickets(net.now, [net.hold()])
         net.broker.close(net.now, net.outcomes.append)
         net.broker.handle_timeout(net.now)
-        self.assertEqual((net.outcomes, list(net.broker.warnings)), ([Loss.CLOSED, None], [RUNNING]))
+        self.assertEqual((net.outcomes, warnings(net)), ([Loss.CLOSED, None], [RUNNING]))
         net.take("K", after=10)
 
     def test_lock_that_was_lost_before_the_close_is_not_renewed_or_reported(self) -> None:
@@ -149,7 +154,7 @@ class SimulatedClose(unittest.TestCase):
         net.reply(net.take("K", after=10), "N")
         net.broker.close(net.now)
         net.advance(15)
-        self.assertEqual((net.broker.is_stopped, net.requests, list(net.broker.warnings)), (True, [], []))
+        self.assertEqual((net.broker.is_stopped, net.requests, warnings(net)), (True, [], []))
 
     @staticmethod
     def grant(net: Network, key: Any, token: int, **options: Any) -> Acquire:
@@ -165,7 +170,7 @@ class SimulatedClose(unittest.TestCase):
         net.broker.close(net.now)
         net.reply(net.take("R", after=5), "R")
         net.broker.handle_timeout(net.now)
-        self.assertEqual((net.broker.is_stopped, list(net.broker.warnings)), (True, []))
+        self.assertEqual((net.broker.is_stopped, warnings(net)), (True, []))
         self.assertRaises(Closed, check_budget, acquire.grant)
         net.broker.cancel(net.now, acquire)
         self.assertEqual(net.broker.releases.expired, 0)
@@ -188,7 +193,7 @@ class SimulatedClose(unittest.TestCase):
                 self.grant(net, key, token).take()
             net.broker.close(net.now)
             net.advance(5)
-            self.assertEqual(list(net.broker.warnings), [HELD.format(named)])
+            self.assertEqual(warnings(net), [HELD.format(named)])
 
     def test_renewal_in_flight_survives_the_close(self) -> None:
         net = Network()
@@ -200,7 +205,7 @@ class SimulatedClose(unittest.TestCase):
         net.serve = lambda request: net.reply(request, "K")
         net.advance(100)
         self.assertFalse(net.broker.is_stopped)
-        self.assertEqual(len(net.broker.warnings), 1)
+        self.assertEqual(warnings(net), [RUNNING])
 
     def test_hold_survives_an_outage_after_the_close(self) -> None:
         net = ClosingNetwork()
@@ -271,7 +276,7 @@ class Close(ServerTest):
         stack = ExitStack()
         self.addCleanup(stack.close)
         stack.enter_context(mock.patch("ticketing_client._broker.CLOSE_TIMEOUT", 0))
-        self.log = stack.enter_context(mock.patch("ticketing_client._driver.log"))
+        self.log = stack.enter_context(mock.patch("ticketing_client._base.log"))
 
     def assert_renews(self, ticket: BaseTicket) -> None:
         """Brings the next automatic renewal forward, and waits for its confirmation."""

@@ -70,6 +70,27 @@ class Exit(ServerTest):
                 self.assertRegex(errors, rf"\Athe client has closed, but still holds '{key}'.*\n\Z")
                 self.assert_held(self.other, key)
 
+    def test_close_logs_its_warning_before_it_returns(self) -> None:
+        # The filter drops what other threads log, because `os._exit` does not wait for them.
+        program = """
+            import logging, threading
+
+            logger = logging.getLogger("ticketing_client")
+            logger.addFilter(lambda _: threading.current_thread() is threading.main_thread())
+
+            async def main():
+                other = AsyncClient.from_env()
+                async with await other.acquire("async", **TERMS):
+                    await other.close()
+                    os._exit(0)
+
+            ticket = client.acquire("blocking", **TERMS)
+            client.close()
+            asyncio.run(main())
+        """
+        errors = self.run_program(self.address, program)
+        self.assertRegex(errors, r"\A.*still holds 'blocking'.*\n.*still holds 'async'.*\n\Z")
+
     def test_closing_leaves_a_fixed_lease_to_expire(self) -> None:
         program = """
             ticket = client.acquire("k", auto_renew=False, **TERMS)

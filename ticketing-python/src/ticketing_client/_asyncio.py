@@ -397,7 +397,7 @@ class AsyncClient(BaseClient):
     watch.__doc__ = Client.watch.__doc__
 
     async def close(self) -> None:
-        await _ask(self._engine.driver, self._close(_current_owner(), releases=False))
+        await self._finish(releases=False)
 
     close.__doc__ = Client.close.__doc__
 
@@ -407,9 +407,16 @@ class AsyncClient(BaseClient):
     async def __aexit__(self, kind: type[BaseException] | None, *_: object) -> None:
         if kind is GeneratorExit:
             self._engine.driver.order(Broker.close)  # a finalizer cannot await
+            self._engine.report_holds()
         else:
             self._adopt(_has_finished, _current_owner())
-            await _ask(self._engine.driver, self._close(_current_owner(), releases=True))
+            await self._finish(releases=True)
+
+    async def _finish(self, releases: bool) -> None:
+        try:
+            await _ask(self._engine.driver, self._close(_current_owner(), releases))
+        finally:  # the close cancels scoped work that awaits it
+            self._engine.report_holds()
 
 
 class AsyncTicket(BaseTicket):

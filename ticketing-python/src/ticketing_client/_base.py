@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import copy
+import itertools
 import math
 import os
 import ssl
@@ -16,6 +17,7 @@ from typing import Any, Callable, NoReturn, TypeVar
 
 from ._broker import Broker
 from ._callbacks import START_TIMEOUT, LossCallback
+from ._closing import close_warnings
 from ._config import Config, PathLike, check_addresses, from_environment, load_secret, load_tls
 from ._default import UnconfirmedDefault
 from ._direct import Direct
@@ -92,6 +94,7 @@ class Engine:
         self.broker = Broker(now(), config)
         self.driver = Driver(self.broker)
         self.direct = Direct(self.driver, self.broker)
+        self._closes = itertools.count()
         # Both the client and its tickets reference the engine.
         weakref.finalize(self, self.driver.order, Broker.close).atexit = False
 
@@ -101,6 +104,12 @@ class Engine:
     def stop(self, query: Query) -> None:
         if not query.is_over:
             self.driver.order(lambda broker, _: broker.queries.stop(query))
+
+    def report_holds(self) -> None:
+        """Logs the locks that outlast the first close to return. The caller logs them, because it may exit next."""
+        if next(self._closes) == 0:
+            for warning in close_warnings(now(), self.broker.holds.snapshot()):
+                log.warning("%s", warning)
 
 
 class BaseClient(Handle):
@@ -223,7 +232,7 @@ class BaseClient(Handle):
         valid = [hold for hold in idle if hold.remaining(now())]
         if valid and releases:
             log.warning("closing the client releases %d lock(s) that the caller still holds", len(valid))
-        elif count := sum(not hold.is_renewing for hold in valid):  # the broker reports those that renew
+        elif count := sum(not hold.is_renewing for hold in valid):  # `report_holds` logs those that renew
             log.warning(
                 "closing the client with %d lock(s) held; they stay held until their leases expire; "
                 "use `with` to release a lock when its work ends",
@@ -236,7 +245,6 @@ class BaseClient(Handle):
                 broker.close(at, tell)
             else:  # the caller has yet to leave its `with` block
                 broker.close(at)
-                broker.report_holds(at)
                 tell(None)
 
         return close

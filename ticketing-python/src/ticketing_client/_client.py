@@ -363,14 +363,20 @@ class Client(BaseClient):
         Each unreleased ticket then shows `Loss.CLOSED`, but its lock keeps renewing until the ticket is released. A
         fixed lease is left to expire.
         """
-        self._engine.driver.wait(self._close(_current_owner(), releases=False), None)
+        self._finish(releases=False)
 
     def __enter__(self) -> Client:
         return self
 
     def __exit__(self, *_: object) -> None:
         self._adopt(_has_finished, _current_owner())
-        self._engine.driver.wait(self._close(_current_owner(), releases=True), None)
+        self._finish(releases=True)
+
+    def _finish(self, releases: bool) -> None:
+        try:
+            self._engine.driver.wait(self._close(_current_owner(), releases), None)
+        finally:
+            self._engine.report_holds()
 
 
 class Ticket(BaseTicket):
