@@ -68,11 +68,6 @@ pub const HOLDERS: &[Bug] = &[
         &[edit(TRACKER, "Some(if ending == Ending::Release {", "Some(if PLANTED || ending == Ending::Release {")],
     ),
     bug(
-        "close waits too long: the renewals of a bare ticket prolong it",
-        1500,
-        &[edit(TRACKER, "if hold.outlives_close() && !hold.is_scoped()", "if !PLANTED && hold.outlives_close() && !hold.is_scoped()")],
-    ),
-    bug(
         "needless connection: the standby keeps two to a standalone server",
         20,
         &[edit(STANDBY, "!is_standalone ||", "PLANTED || !is_standalone ||")],

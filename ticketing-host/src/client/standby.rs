@@ -30,7 +30,8 @@ use crate::names::{Turns, look_up};
 use crate::runtime::{BoxedTask, Polled, Spawner};
 use crate::thread;
 
-/// The time between two turns while a request is unanswered. It grows by a quarter in each turn without a result.
+/// The time between two turns while a request is unanswered, or no connection is ready. It grows by a quarter in each
+/// turn without a result.
 const SHORTEST_TICK: Duration = Duration::from_millis(5);
 const LONGEST_TICK: Duration = Duration::from_millis(100);
 /// The time between two turns otherwise.
@@ -107,7 +108,8 @@ impl Standby {
                     return;
                 }
             } else {
-                is_called = calls.recv_timeout(if is_idle { IDLE_TICK } else { session.tick }).is_ok();
+                let tick = if is_idle && session.handle.is_ready() { IDLE_TICK } else { session.tick };
+                is_called = calls.recv_timeout(tick).is_ok();
             }
         }
     }

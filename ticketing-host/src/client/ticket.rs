@@ -405,6 +405,7 @@ enum Release {
     /// The standby sends the release, because the driver has stopped.
     Late {
         id: TicketId,
+        was_lost: bool,
         pause: Pause,
     },
     Failed(ReleaseError),
@@ -420,9 +421,9 @@ impl Releasing {
     fn new(handle: &Arc<Handle>, end: TicketEnd) -> Self {
         let state = match end {
             TicketEnd::Releasing { id, was_lost } => Release::Sent { id, was_lost },
-            TicketEnd::ReleasingLate(id) => {
+            TicketEnd::ReleasingLate { id, was_lost } => {
                 let pause = Pause::until(handle, clock::now() + RELEASE_TIMEOUT);
-                Release::Late { id, pause }
+                Release::Late { id, was_lost, pause }
             }
             TicketEnd::Guarded => Release::Failed(ReleaseError::Guarded),
             TicketEnd::Done => Release::Failed(ReleaseError::Unconfirmed),
@@ -438,15 +439,11 @@ impl Future for Releasing {
     /// Panics if polled after completion.
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         let outcome = match self.state {
-            Release::Sent { id, was_lost } => {
-                let outcome = ready!(self.handle.poll_release(cx, id));
-                // After a loss, an unanswered attempt is no sign of success.
-                outcome.map(|it| if was_lost && it == Released::Over { Released::NotHeld } else { it })
-            }
-            Release::Late { id, ref pause } => {
+            Release::Sent { id, was_lost } => after_loss(ready!(self.handle.poll_release(cx, id)), was_lost),
+            Release::Late { id, was_lost, ref pause } => {
                 let result = ready!(pause.poll(cx, |holds| holds.late_releases.result(id)));
                 self.handle.forget_late_release(id);
-                result.unwrap_or(Err(ReleaseError::Unconfirmed))
+                after_loss(result.unwrap_or(Err(ReleaseError::Unconfirmed)), was_lost)
             }
             Release::Failed(error) => Err(error),
             Release::Done => panic!("release polled after completion"),
@@ -454,6 +451,11 @@ impl Future for Releasing {
         self.state = Release::Done;
         Poll::Ready(outcome)
     }
+}
+
+/// After a loss, an unanswered attempt is no sign of success.
+fn after_loss(outcome: Result<Released, ReleaseError>, was_lost: bool) -> Result<Released, ReleaseError> {
+    outcome.map(|it| if was_lost && it == Released::Over { Released::NotHeld } else { it })
 }
 
 impl Drop for Releasing {

@@ -114,6 +114,18 @@ fn a_late_release_by_token_is_sent() {
 }
 
 #[test]
+fn a_late_release_frees_the_lease_that_outlasts_a_maximum_hold() {
+    let server = Running::start(Adapter::Mio);
+    let limited = options().lease(Duration::from_secs(250)).max_hold(Duration::from_secs(1));
+    let ticket = single_threaded().block_on(async {
+        let client = client::<Tokio>(server.address());
+        client.acquire_with(&["k"], &limited).await.unwrap()
+    });
+    assert_eq!(block_on(ticket.lost()), Loss::MaxHold);
+    assert_eq!(block_on(ticket.release()), Ok(Released::Released));
+}
+
+#[test]
 fn the_late_release_of_a_fixed_lease_is_sent() {
     let server = Running::start(Adapter::Mio);
     let ticket = single_threaded().block_on(async {
@@ -174,6 +186,9 @@ fn a_thousand_closed_clients_leave_no_thread_or_socket() {
     }
     let server = Running::start(Adapter::Mio);
     let count = || ["/proc/self/task", "/proc/self/fd"].map(|path| fs::read_dir(path).unwrap().count());
+    // The server's thread opens descriptors of its own before it serves.
+    drop(server.peer());
+    wait_until("the peer has left", || server.handle.connections() == 0);
     // Tokio's first runtime opens the signal pipe of the process.
     drop(single_threaded());
     let before = count();

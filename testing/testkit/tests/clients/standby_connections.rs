@@ -9,9 +9,11 @@ use ticketing_proto::server::{Credential, Credentials};
 use ticketing_proto::wire::auth::Secret;
 use ticketing_testkit::adapter::{Adapter, block_on, single_threaded};
 use ticketing_testkit::cluster::wait_until;
+use ticketing_testkit::peer::soon;
 use ticketing_testkit::relay::{NewConnections, Relay};
 use ticketing_testkit::server::{Running, config};
 use ticketing_tokio::runtime::Tokio;
+use tokio::task::yield_now;
 
 use super::blocked_workers::options;
 
@@ -38,6 +40,25 @@ fn await_renewal(client: &Client) {
 
 fn await_one_connection(server: &Running) {
     wait_until("the server has one connection", || server.handle.connections() == 1);
+}
+
+/// Other clients could otherwise fill the server before the first renewal is due, which is after this test.
+#[test]
+fn the_standby_connects_as_soon_as_the_driver_has_stopped() {
+    let server = Running::start(Adapter::Mio);
+    let (accepted, _ticket) = single_threaded().block_on(async {
+        let client = one_name(vec![server.address()]).build().unwrap();
+        let ticket = client.acquire_with(&["k"], &options().lease(Duration::from_secs(250))).await.unwrap();
+        soon(async {
+            while server.handle.connections() < 2 {
+                yield_now().await;
+            }
+        })
+        .await;
+        (server.handle.statistics().accepted, ticket)
+    });
+    wait_until("the standby has connected", || server.handle.statistics().accepted > accepted);
+    await_one_connection(&server);
 }
 
 #[test]

@@ -55,8 +55,13 @@ pub enum TicketEnd {
         /// Whether the ticket showed a loss.
         was_lost: bool,
     },
-    /// The [late releases](HoldTracker::late_releases) have the result for this ticket.
-    ReleasingLate(TicketId),
+    /// The [late releases](HoldTracker::late_releases) have the result.
+    ReleasingLate {
+        /// The ticket.
+        id: TicketId,
+        /// Whether the hold had been lost. A ticket that only shows the close has not lost it.
+        was_lost: bool,
+    },
 }
 
 /// The holds of one broker.
@@ -166,8 +171,14 @@ impl HoldTracker {
         }
         self.timers.set(&mut hold.timer, id, None);
         match ending {
-            Ending::Release | Ending::Discard if self.is_late_release(now, &hold, broker) => {
-                self.release_late(now, id, hold.key, ending, broker)
+            Ending::Release if self.is_late_release(now, &hold, broker) => {
+                let was_lost = !hold.is_held(now);
+                self.release_late(now, id, hold.key, true, broker);
+                TicketEnd::ReleasingLate { id, was_lost }
+            }
+            Ending::Discard if self.is_late_release(now, &hold, broker) => {
+                self.release_late(now, id, hold.key, false, broker);
+                TicketEnd::Done
             }
             Ending::Release => {
                 let was_lost = hold.loss(now).is_some();
@@ -185,24 +196,17 @@ impl HoldTracker {
     }
 
     /// Returns whether the release of `hold` comes too late for `broker`, and the standby can send it.
+    ///
+    /// That includes a lost hold, because the server's lease can outlast a maximum hold or an unconfirmed renewal.
     fn is_late_release(&self, now: Instant, hold: &TrackedHold, broker: &Broker) -> bool {
         let is_late = self.releases_until.is_some_and(|until| until <= now || broker.has_stopped());
-        is_late && self.has_standby && !hold.is_base() && hold.is_held(now)
+        is_late && self.has_standby && !hold.is_base()
     }
 
-    fn release_late(
-        &mut self,
-        now: Instant,
-        id: TicketId,
-        key: Key,
-        ending: Ending,
-        broker: &mut Broker,
-    ) -> TicketEnd {
+    fn release_late(&mut self, now: Instant, id: TicketId, key: Key, is_awaited: bool, broker: &mut Broker) {
         broker.detach(now, &key, id.0);
-        let is_awaited = ending == Ending::Release;
         self.late_releases.add(id, key, is_awaited);
         self.events.push_back(HoldEvent::Standby);
-        if is_awaited { TicketEnd::ReleasingLate(id) } else { TicketEnd::Done }
     }
 
     fn stop_renewing(&mut self, id: TicketId) {
@@ -258,19 +262,18 @@ impl HoldTracker {
 
     /// Releases a lock by its `key` and `token`, and marks the tickets that this invalidates as lost.
     pub fn release(&mut self, now: Instant, key: &Key, token: Token, broker: &mut Broker) -> TicketEnd {
-        let mut late = None;
-        while let Some((id, hold)) = self.holds.newest(token, |hold| hold.is_held(now) && hold.covers(key)) {
-            if self.is_late_release(now, hold, broker) {
-                late.get_or_insert(id);
-            }
+        let ticket = self.holds.newest(token, |hold| hold.covers(key));
+        let late = ticket.filter(|(_, hold)| self.is_late_release(now, hold, broker)).map(|(id, _)| id);
+        while let Some((id, _)) = self.holds.newest(token, |hold| hold.is_held(now) && hold.covers(key)) {
             // The application has caused this loss, so it gets no warning.
             self.stop_renewing(id);
             self.lose(now, id, Loss::NotHeld);
         }
-        match late {
-            Some(id) => self.release_late(now, id, key.clone(), Ending::Release, broker),
-            None => TicketEnd::Releasing { id: broker.release(now, key, token), was_lost: false },
-        }
+        let Some(id) = late else {
+            return TicketEnd::Releasing { id: broker.release(now, key, token), was_lost: false };
+        };
+        self.release_late(now, id, key.clone(), true, broker);
+        TicketEnd::ReleasingLate { id, was_lost: false }
     }
 
     /// Signals all work, when the broker starts to close. Its holds pass to the standby (`XR-5`).
@@ -309,6 +312,10 @@ impl HoldTracker {
         self.is_driver_stopped = true;
         let ends_next = |hold: &TrackedHold| is_dropped && hold.is_scoped() && !hold.has_guards();
         let kept = self.holds.select(|hold| hold.is_kept(now) && !ends_next(hold));
+        if !kept.is_empty() {
+            // A standalone server at its limit would refuse the standby, once others have replaced the driver's connections.
+            self.events.push_back(HoldEvent::Standby);
+        }
         kept.into_iter().filter_map(|id| self.get(id)).flat_map(TrackedHold::keys).map(Box::from).collect()
     }
 

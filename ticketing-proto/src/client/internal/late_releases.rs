@@ -1,6 +1,6 @@
 //! The releases that come after a closed broker has stopped sending, and which the standby therefore sends (`CC-6`).
 
-use alloc::collections::BTreeMap;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use core::mem;
 
@@ -13,8 +13,8 @@ use crate::key::Key;
 pub struct LateReleases {
     /// The releases that the standby has yet to begin.
     unsent: Vec<(TicketId, Key)>,
-    /// The number of releases that have not ended.
-    pending: usize,
+    /// The releases that have not ended.
+    pending: BTreeSet<TicketId>,
     /// The releases that a caller waits for, and their results.
     awaited: BTreeMap<TicketId, Option<Result<Released, ReleaseError>>>,
 }
@@ -22,8 +22,8 @@ pub struct LateReleases {
 impl LateReleases {
     /// Returns whether every release has ended.
     #[must_use]
-    pub const fn have_ended(&self) -> bool {
-        self.pending == 0
+    pub fn have_ended(&self) -> bool {
+        self.pending.is_empty()
     }
 
     /// Returns the result of a release that a caller waits for, once it has ended.
@@ -38,8 +38,10 @@ impl LateReleases {
     }
 
     pub(super) fn add(&mut self, id: TicketId, key: Key, is_awaited: bool) {
-        self.unsent.push((id, key));
-        self.pending += 1;
+        // A ticket can end while a release by its key and token is pending.
+        if self.pending.insert(id) {
+            self.unsent.push((id, key));
+        }
         if is_awaited {
             self.awaited.insert(id, None);
         }
@@ -50,7 +52,7 @@ impl LateReleases {
     }
 
     pub(super) fn end(&mut self, id: TicketId, result: Result<Released, ReleaseError>) {
-        self.pending -= 1;
+        self.pending.remove(&id);
         if let Some(awaited) = self.awaited.get_mut(&id) {
             *awaited = Some(result);
         }

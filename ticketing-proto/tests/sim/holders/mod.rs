@@ -4,6 +4,7 @@
 
 mod adapter;
 mod call;
+mod close_wait;
 mod network;
 mod oracle;
 mod plan;
@@ -47,11 +48,7 @@ pub(crate) fn run(seed: u64) -> Result<Marks, String> {
     let describe = |now, violation| format!("{violation}, at {now:?} of seed {seed}: {plan:#?}");
     while now < plan.end() {
         now = now + TICK;
-        server.handle_timeout(now);
-        while let Some(store) = server.change(now, Hub::poll_store) {
-            server.change(now, |hub| hub.handle_stored(now, store, StoreResult::Durable));
-        }
-        while server.poll_event().is_some() {}
+        tick_server(now, &mut server);
         if plan.break_at == Some(now) {
             break_hold(now, &mut server, &mut oracle);
         }
@@ -80,6 +77,15 @@ fn start_server(now: Instant, plan: &Plan) -> Server {
     hub.restore(now, Stored::Nothing).expect("there is nothing to reject");
     hub.offer_extension(true);
     Server::with_hub(hub)
+}
+
+/// Fires the server's timers, and completes its writes.
+fn tick_server(now: Instant, server: &mut Server) {
+    server.handle_timeout(now);
+    while let Some(store) = server.change(now, Hub::poll_store) {
+        server.change(now, |hub| hub.handle_stored(now, store, StoreResult::Durable));
+    }
+    while server.poll_event().is_some() {}
 }
 
 /// Breaks the hold on the first key, as an operator would.

@@ -74,8 +74,6 @@ pub(super) struct Oracle {
     /// The validities in the broker at the previous step.
     confirmed: Vec<Instant>,
     broken: Option<Token>,
-    /// When a ticket or a guard last ended.
-    last_end_at: Option<Instant>,
     /// The late releases that their callers wait for.
     late_releases: Vec<TicketId>,
     /// The latest time at which the standby had a hung connection.
@@ -163,7 +161,6 @@ impl Oracle {
     }
 
     fn end(&mut self, now: Instant, ticket: TicketId, change: impl FnOnce(&mut Record)) {
-        self.last_end_at = Some(now);
         let record = self.record(ticket);
         change(record);
         if !record.has_ticket && record.guards == 0 && record.ended_at.is_none() {
@@ -197,7 +194,6 @@ impl Oracle {
         self.observe(now, plan, adapter);
         self.check_standby(now, plan, adapter)?;
         self.check_connections(now, plan, adapter)?;
-        self.check_close(now, plan, adapter)?;
         let mut records = mem::take(&mut self.records);
         for (&ticket, record) in &mut records {
             let deadline_of = |key: &Key| {
@@ -258,23 +254,6 @@ impl Oracle {
         Ok(())
     }
 
-    /// A close that nothing hinders waits for bare tickets only as long as they are valid.
-    fn check_close(&self, now: Instant, plan: &Plan, adapter: &Adapter) -> Result<(), String> {
-        let busy_at = self.outage_at.max(self.late_at).max(self.last_end_at);
-        if adapter.is_driver_stopped
-            || now < plan.close_at + RECOVERY
-            || busy_at.is_some_and(|at| plan.close_at < at + RECOVERY)
-        {
-            return Ok(());
-        }
-        let is_awaited = |record: &Record| {
-            let is_valid = record.closed_validity.is_none_or(|until| now < until + TICK * 3);
-            record.guards > 0 || record.has_ticket && (record.kind != Kind::Plain || is_valid)
-        };
-        require!(self.records.values().any(is_awaited), "close waits too long");
-        Ok(())
-    }
-
     /// A standby that nothing hinders has one connection to a standalone server, and two to any other.
     fn check_connections(&mut self, now: Instant, plan: &Plan, adapter: &Adapter) -> Result<(), String> {
         let Some(sockets) = adapter.standby_sockets() else { return Ok(()) };
@@ -283,9 +262,8 @@ impl Oracle {
         } else if self.hung_at.is_some_and(|at| at + TICK == now) && adapter.is_driver_stopped {
             self.marks.insert("a closed holder replaced a hung connection");
         }
-        // A connection that no request needs waits for its whole backoff.
-        let pause = if plan.is_standalone { RECOVERY } else { LONGEST_BACKOFF };
-        if self.outage_at.max(self.hung_at).is_some_and(|at| now <= at + pause) {
+        // Connections that no request needs wait for their whole backoff, and may then open together.
+        if self.outage_at.max(self.hung_at).is_some_and(|at| now <= at + LONGEST_BACKOFF) {
             return Ok(());
         }
         let count = sockets.len();
@@ -306,7 +284,8 @@ impl Oracle {
         record.is_broken = self.broken == Some(view.ticket.0);
         let hold = view.adapter.holds.get(view.ticket);
         let is_in_grace = hold.is_some_and(|hold| hold.deadline(Notice::Signal) <= now);
-        let is_abandoned = record.kind != Kind::Plain && !record.has_ticket && is_in_grace;
+        let has_work = record.has_ticket && !record.is_stopped_job;
+        let is_abandoned = record.kind != Kind::Plain && !has_work && is_in_grace;
         let is_unbacked = !plan.has_standby && now >= plan.close_at;
         let is_at_limit = record.limit.is_some_and(|limit| limit <= now);
         if is_abandoned && record.may_be_signalled || is_unbacked || is_at_limit {

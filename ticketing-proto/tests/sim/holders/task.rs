@@ -147,7 +147,7 @@ impl Task {
         let ending = if action == Some(&ScopeAction::Release) { Ending::Release } else { call.ending };
         match adapter.holds.end_ticket(now, ticket, ending, &mut adapter.broker) {
             TicketEnd::Releasing { id, .. } => adapter.broker.forget_release(now, id),
-            TicketEnd::ReleasingLate(_) => oracle.note_late_release(ticket),
+            TicketEnd::ReleasingLate { .. } => oracle.note_late_release(ticket),
             TicketEnd::Guarded | TicketEnd::Done => {}
         }
         oracle.note_ticket_end(now, ticket);
