@@ -15,7 +15,7 @@ from test_extension import Network, Request
 from test_processes import PATCH
 from test_shutdown import HELD
 
-from ticketing_client import Client, Closed, LockLost, Loss, Released
+from ticketing_client import Client, Closed, LockLost, Loss, Released, UnreleasedTicketWarning
 from ticketing_client._base import BaseTicket, check_budget
 from ticketing_client._broker import Broker
 from ticketing_client._closing import close_warnings
@@ -230,11 +230,59 @@ class SimulatedClose(unittest.TestCase):
             (ClosingNetwork(max_hold=70), 70, Loss.MAX_HOLD),
         ):
             net.advance(end - 1)
-            self.assertFalse(net.broker.is_stopped)
+            self.assertTrue(net.held.is_kept)
             net.advance(end)
             net.step()
-            self.assertEqual((net.broker.is_stopped, net.held.loss), (True, Loss.CLOSED))
+            self.assertEqual((net.held.is_kept, net.held.loss), (False, Loss.CLOSED))
+            self.assertEqual(net.broker.is_stopped, reason is not Loss.MAX_HOLD)
             self.assertEqual(net.broker.warnings[-1], f"the closed client has lost its lock on 'k': {reason.value}")
+
+    def test_release_is_sent_after_the_maximum_hold(self) -> None:
+        for is_scoped in (True, False):
+            net = ClosingNetwork(is_scoped, max_hold=8)
+            net.advance(29)
+            if is_scoped:
+                net.broker.discard(net.now, net.held)
+            else:
+                net.broker.release(net.now, b"k", 7, net.outcomes.append)
+            net.reply(net.take("R"), "R")
+            net.step()
+            self.assertEqual((net.closed_at, net.renewed_at, net.broker.is_stopped), ([5], [], True))
+
+    def test_close_after_the_maximum_hold_returns_immediately_and_the_release_is_sent(self) -> None:
+        net = Network()
+        hold = net.hold(max_hold=8)
+        net.advance(9)
+        net.broker.end_tickets(net.now, [hold])
+        net.broker.close(net.now, net.outcomes.append)
+        net.broker.handle_timeout(net.now)
+        self.assertEqual((net.outcomes, warnings(net)), ([Loss.MAX_HOLD, None], []))
+        net.advance(29)
+        net.broker.release(net.now, b"k", 7, net.outcomes.append)
+        net.reply(net.take("R"), "R")
+        self.assertIs(net.outcomes[-1], Released.RELEASED)
+
+    def test_wait_for_a_release_after_the_maximum_hold_ends_with_the_lease(self) -> None:
+        net = ClosingNetwork(max_hold=8)
+        net.advance(29.9)
+        self.assertEqual((net.broker.is_stopped, net.broker.poll_timeout()), (False, net.held.lease_until))
+        net.advance(30)
+        self.assertEqual((net.broker.is_stopped, net.renewed_at, len(net.broker.warnings)), (True, [], 1))
+
+    def test_fixed_lease_ends_with_the_close_after_its_maximum_hold(self) -> None:
+        net = ClosingNetwork(is_scoped=False, auto_renew=False, max_hold=2)
+        net.advance(5)
+        self.assertTrue(net.broker.is_stopped)
+
+    def test_exit_handler_closes_after_the_maximum_hold_and_a_later_one_may_release(self) -> None:
+        net = Network()
+        hold = net.hold(max_hold=8)
+        net.advance(9)
+        net.broker.prepare_exit(net.now)
+        net.broker.handle_timeout(net.now)
+        self.assertTrue(net.broker.is_closed)
+        net.broker.discard(net.now, hold)
+        net.take("R")
 
     def test_hold_of_a_closed_event_loop_expires(self) -> None:
         net = ClosingNetwork()
@@ -341,9 +389,21 @@ class Close(ServerTest):
         ticket = client.acquire("k", **TERMS)
         client.close()
         self.assert_renews(ticket)
-        del ticket
-        until(lambda: gc.collect() >= 0 and client._engine.driver._is_over)
+        with self.assertWarns(UnreleasedTicketWarning):
+            del ticket
+            until(lambda: gc.collect() >= 0 and client._engine.driver._is_over)
         self.assert_held(self.other, "k")
+
+    def test_ticket_that_is_collected_after_its_maximum_hold_ends_the_client_without_a_warning(self) -> None:
+        client = self.client(self.address)
+        ticket = client.acquire("k", max_hold=LEASE / 2, **TERMS)
+        ticket._hold.max_until = ticket._hold.valid_until = 0
+        client.close()
+        self.assertFalse(client._engine.broker.is_stopped)
+        with mock.patch("warnings.warn") as warn:
+            del ticket
+            until(lambda: gc.collect() >= 0 and client._engine.driver._is_over)
+        warn.assert_not_called()
 
     def run_closing(self, program: str, prelude: str = "") -> str:
         """Runs a program that would outlast the test if its exit waited for as long as a close may."""
@@ -372,6 +432,36 @@ class Close(ServerTest):
         """
         for prelude in ("", PATCH):
             self.assertRegex(self.run_closing(program, prelude), r"\A[^\n]*still holds[^\n]*\n\Z")
+
+    def test_unreleased_ticket_is_not_reported_as_collected_at_exit_or_in_a_forked_child(self) -> None:
+        program = """
+            ticket = client.acquire("k", **TERMS)
+            client.close()
+            if not os.fork():
+                del ticket
+                sys.exit()
+            os.wait()
+        """
+        self.assertNotIn("garbage-collected", self.run_closing(program))
+
+    def test_exit_does_not_wait_for_a_block_that_has_reached_its_maximum_hold(self) -> None:
+        program = """
+            import gevent
+
+            def hang():
+                with client.acquire("k", max_hold=LEASE / 2, **TERMS) as ticket:
+                    ticket._hold.max_until = ticket._hold.valid_until = 0
+                    started.set()
+                    while True:
+                        with contextlib.suppress(BaseException):
+                            time.sleep(LEASE)
+
+            live = client.acquire("live", **TERMS)  # keeps the client open
+            started = threading.Event()
+            gevent.spawn(hang)
+            started.wait()
+        """
+        self.run_closing(program, PATCH)
 
     def test_exit_sends_the_release_and_a_forked_child_does_not(self) -> None:
         program = """

@@ -60,8 +60,9 @@ class Exit(ServerTest):
                     ticket = await client.acquire("async", **TERMS)
                     await client.close()
                     assert ticket.loss is Loss.CLOSED
+                    return ticket
 
-                asyncio.run(main())
+                ticket = asyncio.run(main())
             """,
         }
         for key, program in programs.items():

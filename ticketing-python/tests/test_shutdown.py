@@ -108,10 +108,12 @@ class Table:
         for holder in self.holders:
             holder.driver.wake()
 
-    def hold_and_close(self, **terms: Any) -> None:
+    def hold_and_close(self, closes_after: float = 0, **terms: Any) -> None:
+        """Starts the work. Another thread closes its client after `closes_after` seconds, unless the work does."""
         for holder in self.holders:
             holder.start(**TERMS, **terms)
-        self.until_all(lambda holder: holder.ticket)
+        self.until_all(lambda holder: holder.ticket and (holder.broker.is_closing or not holder.closes_itself))
+        self.skip(closes_after)
         for holder in self.holders:
             if not holder.closes_itself:
                 in_daemon_thread(holder.close)
@@ -187,6 +189,9 @@ class Shutdown(ServerTest):
         self.assert_renewed_under_running_work()
         self.assert_close_was_reported()
         self.assertEqual(self.warnings("the closed client has lost"), [])
+        self.assert_released()
+
+    def assert_released(self) -> None:
         with Client(self.address, secret_file=self.secret) as observer:
             for holder in self.table.holders:
                 with self.subTest(holder.key):
@@ -222,10 +227,25 @@ class Shutdown(ServerTest):
         table.renew()
         self.assert_renewed_under_running_work()
         table.skip(MAX_HOLD - 2 * RENEWAL)
+        table.until_all(lambda holder: not holder.ticket._hold.is_kept)
+        table.skip(LEASE)  # the last lease outlasts the maximum hold
         table.await_threads()
         expected = [f"the closed client has lost its lock on {holder.key!r}: max_hold" for holder in table.holders]
         self.assertEqual(self.warnings("the closed client has lost"), sorted(expected))
         self.assert_close_was_reported()
+
+    def test_release_after_a_close_and_then_the_maximum_hold(self) -> None:
+        table = self.hold_and_close(max_hold=RENEWAL)
+        table.skip(RENEWAL)
+        table.until_all(lambda holder: not holder.ticket._hold.is_kept)
+        self.assert_close_was_reported()
+        self.assert_released()
+
+    def test_release_after_the_maximum_hold_and_then_a_close(self) -> None:
+        table = self.hold_and_close(closes_after=RENEWAL, max_hold=RENEWAL)
+        table.end_work()
+        table.await_threads()
+        self.assert_released()
 
     def test_exit_without_a_release(self) -> None:
         # The program would outlast the test if its exit waited for a release.

@@ -531,7 +531,7 @@ class AsyncTicket(BaseTicket):
     ) -> None:
         if self._leave_block(kind):
             try:
-                outcome = await (self._release_briefly() if self._hold.is_kept else self.release())
+                outcome = await (self._release_briefly() if self._is_release_late() else self.release())
                 self._judge(outcome, error is not None)
             except Rejected as refusal:
                 self._refused(refusal, error is not None)

@@ -473,12 +473,16 @@ class BaseTicket(Handle):
         self._hold.end_grace(now())
         self._invalidate()
 
+    def _is_release_late(self) -> bool:
+        """Returns whether the client is closing or closed, and stays connected for the release of this lost ticket."""
+        return self._hold.is_kept or (self._engine.broker.is_closing and self._hold.outlasts_ticket(now()))
+
     def _release_wait(self) -> float:
         """Returns how long a scoped call waits for its release, which then continues in the background.
 
         After a signal, the outcome changes nothing and no server may be reachable, but the process may exit next.
         """
-        if self._hold.doubts or (self.loss in (Loss.NOT_HELD, Loss.CLOSED) and not self._hold.is_kept):
+        if self._hold.doubts or (self.loss in (Loss.NOT_HELD, Loss.CLOSED) and not self._is_release_late()):
             return 0.0
         return BRIEF_RELEASE if self.loss or self._hold.is_signalled else math.inf
 
@@ -519,9 +523,10 @@ class BaseTicket(Handle):
             return
         hold = self._hold
         was_valid = self.remaining() > 0
+        was_kept = hold.is_kept and not self._engine.driver.is_inherited  # a close ends the ticket but not its renewal
         self._engine.broker.holds.remove(hold)  # immediately, so that closing the client does not release it
         self._engine.driver.order(lambda *_: hold.lose(Loss.EXPIRED))  # stops the renewals, and tells the watchers
-        if was_valid and not hold.terms.is_scoped:
+        if (was_valid or was_kept) and not hold.terms.is_scoped:
             # The text is constant so that Python shows it once per call site. This raises where warnings are errors.
             message = "a ticket was garbage-collected, so its lock is left to expire; use `with client.acquire(...):`"
             warnings.warn(message, UnreleasedTicketWarning, stacklevel=2)

@@ -480,7 +480,7 @@ class Ticket(BaseTicket):
     ) -> None:
         if self._leave_block(kind):
             try:
-                outcome = self._release_briefly() if self._hold.is_kept else self.release()
+                outcome = self._release_briefly() if self._is_release_late() else self.release()
                 self._judge(outcome, error is not None)
             except Rejected as refusal:
                 self._refused(refusal, error is not None)

@@ -424,9 +424,9 @@ def _end_all() -> None:
         driver.order(Broker.prepare_exit)
     started = now()
     pause_until(lambda: all(driver._may_exit(started) for driver in drivers), CLOSE_TIMEOUT + 1)
-    # Work that has outlasted a close may hang, and must not delay the exit.
+    # Work that has outlasted a close or its ticket may hang, and must not delay the exit.
     brokers = [driver._broker for driver in drivers if not driver._broker.is_closed]
-    holds = [hold for broker in brokers for hold in broker.holds.snapshot() if not hold.is_kept]
+    holds = [hold for broker in brokers for hold in broker.holds.snapshot() if hold.delays_close and not hold.is_kept]
     unwind_greenlets([hold.owner for hold in holds if hold.is_entered], CLOSE_TIMEOUT)
     if count := sum(hold.remaining(now()) > 0 for hold in holds):
         log.warning(

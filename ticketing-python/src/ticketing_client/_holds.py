@@ -37,6 +37,7 @@ class Hold:
     has_result = False  # `Reports` has taken the result of its job
     is_unclaimed = False  # the broker has passed the grant to a caller that has yet to take it
     is_kept = False  # a close has ended the ticket, but the hold renews until it is released (SC-4)
+    needs_release = True  # false once the broker has released the hold, found it gone or left it to expire
     delays_close = True  # false if the caller of `close` has the ticket, and so cannot release it meanwhile
 
     def __init__(
@@ -97,6 +98,13 @@ class Hold:
         """Returns how long an automatic renewal can still save the hold, which may have outlived its ticket."""
         return max(self.ends_at - now, 0.0) if self.is_kept else self.remaining(now)
 
+    def outlasts_ticket(self, now: float) -> bool:
+        """Returns whether the ticket of a renewing lock has ended, but a release would still free its key.
+
+        Unlike `is_kept`, this stays true after the maximum hold, until the last confirmed lease expires.
+        """
+        return self.is_renewing and self.needs_release and self.loss is not None and now < self.lease_until
+
     def time_to_signal(self, now: float) -> float:
         """Returns how long scoped work may still run. Like an expiry, an observed signal is final."""
         if not self.remaining(now) or self.is_signalled:
@@ -147,6 +155,8 @@ class Hold:
         """Ends the ticket. Any loss but a close also ends the renewal."""
         if loss is not Loss.CLOSED:
             self.is_kept = False
+        if loss not in (Loss.CLOSED, Loss.MAX_HOLD):
+            self.needs_release = False
         if not (self.loss or self.is_released):
             self.loss = loss
         self.notify()
