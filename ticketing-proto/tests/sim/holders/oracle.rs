@@ -362,8 +362,11 @@ impl Oracle {
         // The release of a driver that is about to stop can be lost with its sockets.
         let is_cut_off = adapter.is_driver_stopped
             && self.driver_at.is_some_and(|at| ended_at <= at && at < ended_at + TICK * 3);
-        record.is_release_due &=
-            !is_late && !is_cut_off && self.outage_at.is_none_or(|at| at + RECOVERY * 2 < ended_at);
+        let is_unbacked = !plan.has_standby && plan.close_at <= ended_at;
+        record.is_release_due &= !is_unbacked
+            && !is_late
+            && !is_cut_off
+            && self.outage_at.is_none_or(|at| at + RECOVERY * 2 < ended_at);
         require!(!record.is_release_due || now < ended_at + RECOVERY, "hold not released");
         if record.is_release_due && adapter.is_driver_stopped {
             self.marks.insert("the standby released a hold");
